@@ -193,4 +193,12 @@ BUGS = (
             "::test_what_is_not_given_up_is_not_handed_over",
         ),
     ),
+    Bug(
+        "assignments are kept without a bound",
+        "Leaders of many groups fill the node's memory.",
+        "groups/classic/sync.py",
+        "state.weights.admit(group, 0, more)",
+        "state.weights.admit(group, 0, 0)",
+        ("tests/unit/effects/test_kept_state.py::test_large_members_leave_room_for_ordinary_ones",),
+    ),
 )

@@ -149,4 +149,12 @@ BUGS: Final = (
         "and transaction.start_ms + transaction.timeout_ms < 0",
         (END + "test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced",),
     ),
+    Bug(
+        "markers are kept without a bound",
+        "Made-up producer ids fill the node's memory.",
+        "server/handlers/write_txn_markers.py",
+        "own=False",
+        "own=True",
+        ("tests/unit/effects/test_kept_state.py::test_made_up_producer_ids",),
+    ),
 )

@@ -17,6 +17,10 @@ ACK_MODE: Final = "barnabas.ack.mode"
 VALIDATION: Final = "barnabas.validation"
 METRICS_LISTENER: Final = "barnabas.metrics.listener"
 SLOW_REQUEST_MS: Final = "barnabas.slow.request.ms"
+MEMBERS_BYTES: Final = "barnabas.group.members.max.bytes"
+OFFSETS_BYTES: Final = "barnabas.group.offsets.max.bytes"
+TRANSACTIONS_BYTES: Final = "barnabas.transactions.max.bytes"
+PRODUCERS_MAX: Final = "barnabas.producers.max.entries"
 
 SYNCED: Final = "synced"
 PAGE_CACHE: Final = "page-cache"
@@ -27,10 +31,17 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         METRICS_LISTENER: ConfigKey(METRICS_LISTENER, "string", "", ("listen-address",)),
         SLOW_REQUEST_MS: ConfigKey(SLOW_REQUEST_MS, "int", "1000", ("range", -1, None)),
         VALIDATION: ConfigKey(VALIDATION, "string", "header", ("in", ("header", "full"))),
+        MEMBERS_BYTES: ConfigKey(MEMBERS_BYTES, "long", str(160 << 20), ("range", 1, None)),
+        OFFSETS_BYTES: ConfigKey(OFFSETS_BYTES, "long", str(256 << 20), ("range", 1, None)),
+        TRANSACTIONS_BYTES: ConfigKey(
+            TRANSACTIONS_BYTES, "long", str(128 << 20), ("range", 1, None)
+        ),
+        PRODUCERS_MAX: ConfigKey(PRODUCERS_MAX, "long", "1000000", ("range", 1, None)),
     }
 )
 """Node-wide: what an acknowledgement promises, how much of a produced batch is checked, where
-metrics and health are asked for (empty: nowhere), which requests are worth a line in the log."""
+metrics and health are asked for (empty: nowhere), which requests are worth a line in the log, how
+much clients can make the node keep."""
 
 TOPIC: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {ACK_MODE: ConfigKey(ACK_MODE, "string", None, ("in", (SYNCED, PAGE_CACHE)), hidden=True)}

@@ -117,6 +117,7 @@ class GroupShard:
             return classic_members.join(self.state, group, context, request, ticket, now)
         is_new = request.group_id not in self.state.groups
         effects = join_group(self.state, context, request, ticket, now)
+        self.state.weigh(request.group_id)
         return self._grown(request.group_id, effects, now) if is_new else effects
 
     def forget_id(self, given: Given, now: Now) -> Effects:
@@ -126,6 +127,7 @@ class GroupShard:
         if group is not None and given.member_id in group.pending_ids:
             effects.cancel_timer(SessionTimer(*given))
             membership.session_over(self.state, group, given.member_id, effects, now)
+            self.state.weigh(given.group_id)
         return effects
 
     def forget_member(self, group_id: str, member: ClassicMember, now: Now) -> Effects:
@@ -135,6 +137,7 @@ class GroupShard:
         if group is not None and group.members.get(member.member_id) is member:
             rebalance.send_away(group, member, effects)
             rebalance.rebalance_without(self.state, group, effects, now)
+            self.state.weigh(group_id)
         return effects
 
     def sync_group(self, request: SyncGroupRequest, ticket: Ticket, now: Now) -> Effects:
@@ -156,7 +159,9 @@ class GroupShard:
         group = self.state.consumer(request.group_id)
         if group is not None:
             return classic_members.leave_group(self.state, group, request, ticket, now)
-        return membership.leave_group(self.state, request, ticket, now)
+        effects = membership.leave_group(self.state, request, ticket, now)
+        self.state.weigh(request.group_id)
+        return effects
 
     def consumer_group_heartbeat(
         self,
@@ -276,6 +281,7 @@ class GroupShard:
         elif isinstance(key, GroupMetadataKey):
             assert value is None or isinstance(value, GroupMetadataValue)
             self._replay_group(record, key.group, value)
+            self.state.weigh(key.group)
         else:
             replay_consumer(self.state, record)
             if self._active and isinstance(key, ConsumerGroupMetadataKey) and value is not None:
@@ -314,6 +320,7 @@ class GroupShard:
         if group is not None:
             completing = group.state is State.COMPLETING
             adopt_generation(group, record)
+            self.state.weigh(record.group_id)
             self._counters.completed_rebalances += completing and group.state is State.STABLE
         return group is not None
 
@@ -342,6 +349,8 @@ class GroupShard:
         """All sessions begin anew; groups that are too large now have to shrink."""
         self._active = True
         self._bulk = None
+        self.state.weights.account.open()
+        self.state.offsets.account.open()
         effects = Effects()
         effects.set_timer(EXPIRY, now.monotonic + self.state.settings.offsets_check_ms)
         self._restart = Restart(self.state)
@@ -378,6 +387,7 @@ class GroupShard:
                 rebalance.sync_phase_over(self.state, group, effects, now)
             case SessionTimer():
                 membership.session_over(self.state, group, key.member_id, effects, now)
+        self.state.weigh(key.group_id)
         return effects
 
     def _grown(self, group_id: str, effects: Effects, now: Now) -> Effects:
@@ -410,6 +420,8 @@ class GroupShard:
     def unload(self) -> list[Ticket]:
         """Everybody who waits for a rebalance."""
         self._active = False
+        self.state.weights.account.close()
+        self.state.offsets.account.close()
         return self._leftovers.give_up() + [
             ticket
             for group in self.state.groups.values()

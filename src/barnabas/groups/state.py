@@ -11,6 +11,7 @@ from barnabas.groups.classic.joining import JoiningMembers
 from barnabas.groups.consumer.group import ConsumerGroup
 from barnabas.groups.consumer.topics import NoTopics, TopicHashes, Topics
 from barnabas.groups.offsets.table import OffsetTable
+from barnabas.groups.weights import GroupWeights
 
 if TYPE_CHECKING:
     from barnabas.coordinator.framing import AnyRecord
@@ -65,6 +66,7 @@ class GroupsState:
         self.groups: dict[str, AnyGroup] = {}
         self.subscribed_bytes = 0
         """About what the names in the subscriptions of consumer groups take."""
+        self.weights = GroupWeights()
         self.offsets = OffsetTable()
         self.topics: Topics = NoTopics() if topics is None else topics
         self.hashes = TopicHashes(self.topics)
@@ -92,6 +94,10 @@ class GroupsState:
         """The consumer group of this id, if it is one."""
         group = self.groups.get(group_id)
         return group if isinstance(group, ConsumerGroup) else None
+
+    def weigh(self, group_id: str) -> None:
+        """The members of a group may have changed."""
+        self.weights.note(group_id, self.groups.get(group_id))
 
     def take_downgraded(self, record: AnyRecord) -> ClassicGroup | None:
         """The group that a decision has just written as `record`."""

@@ -7,7 +7,7 @@ leader asks `check` (or `check_marker`) first and then appends; followers and re
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -28,6 +28,7 @@ MAX_EPOCH: Final = 0x7FFF
 _OK: Final[tuple[int, SentBatch | None]] = (0, None)
 _INVALID_EPOCH: Final = (int(ErrorCode.INVALID_PRODUCER_EPOCH), None)
 _OUT_OF_ORDER: Final = (int(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER), None)
+_NO_ROOM: Final = (int(ErrorCode.NOT_ENOUGH_REPLICAS), None)
 _INVALID_TXN_STATE: Final = (int(ErrorCode.INVALID_TXN_STATE), None)
 
 
@@ -47,12 +48,23 @@ class ProducerStates:
     """All producers that wrote to one partition, and its transactions.
 
     `end_offset` is what the state covers; set it when appending batches without producer id.
+    `admit(producer id, sequence)` says whether there is room for a producer that is not known; if
+    not, `check` and `start_verification` answer NOT_ENOUGH_REPLICAS (19), which all clients retry.
     """
 
-    __slots__ = ("_completed", "_open", "_producers", "_unstable", "_verifications", "end_offset")
+    __slots__ = (
+        "_completed",
+        "_open",
+        "_producers",
+        "_unstable",
+        "_verifications",
+        "admit",
+        "end_offset",
+    )
 
     def __init__(self, end_offset: int = 0) -> None:
         self.end_offset = end_offset
+        self.admit: Callable[[int, int], bool] | None = None
         self._producers: dict[int, ProducerEntry] = {}
         self._verifications: dict[int, Verification] = {}
         # Transactions begin in offset order, so insertion order is order by first offset.
@@ -77,6 +89,18 @@ class ProducerStates:
     def decided(self) -> int:
         """Transactions that are over, kept for as long as their markers may be undone."""
         return len(self._completed)
+
+    @property
+    def entries(self) -> int:
+        """Producers and verifications that are remembered."""
+        return len(self._producers) + len(self._verifications)
+
+    def knows(self, producer_id: int) -> bool:
+        """Whether anything is remembered of a producer."""
+        return producer_id in self._producers or producer_id in self._verifications
+
+    def _has_room(self, producer_id: int, sequence: int) -> bool:
+        return self.knows(producer_id) or self.admit is None or self.admit(producer_id, sequence)
 
     def check(
         self,
@@ -129,7 +153,7 @@ class ProducerStates:
             return _OUT_OF_ORDER
         if entry is not None and entry.txn_first_offset >= 0 and not header.is_transactional:
             return _INVALID_TXN_STATE
-        return _OK
+        return _OK if self._has_room(header.producer_id, header.base_sequence) else _NO_ROOM
 
     @staticmethod
     def _ongoing(entry: ProducerEntry | None, epoch: int) -> bool:
@@ -159,6 +183,8 @@ class ProducerStates:
             return int(ErrorCode.INVALID_PRODUCER_EPOCH), None
         if self._ongoing(entry, epoch):
             return 0, None
+        if not self._has_room(producer_id, sequence):
+            return _NO_ROOM
         verification = self._verifications.get(producer_id)
         if verification is None:
             verification = Verification(now_ms, sequence, epoch, supports_epoch_bump)

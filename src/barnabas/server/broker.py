@@ -28,6 +28,7 @@ from barnabas.server.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.memory_budget import MemoryBudget
 from barnabas.server.meter import Metered
 from barnabas.server.producer_ids import ProducerIdAllocator
+from barnabas.server.producer_room import ProducerRoom
 from barnabas.server.quotas import Mutations, Quotas
 from barnabas.server.request_times import RequestRecorder
 from barnabas.server.slices import Slices
@@ -96,6 +97,8 @@ class Broker:
             config.get_int("max.incremental.fetch.session.cache.slots"), ports.random.below
         )
         self.producer_ids = ProducerIdAllocator(self._allocate_producer_ids)
+        self.producer_room = ProducerRoom(self)
+        self.partitions.on_open = self.producer_room.watch
         self.fetch_max_bytes = config.get_int("fetch.max.bytes")
         queued = config.get_int("queued.max.request.bytes")
         #: What the connections of all listeners may hold together.

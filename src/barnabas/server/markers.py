@@ -50,10 +50,10 @@ class _Committed:
 
 
 async def write_markers(
-    broker: Broker, marker: Marker, places: Collection[Place]
+    broker: Broker, marker: Marker, places: Collection[Place], *, own: bool = True
 ) -> MutableMapping[Place, ErrorCode]:
     """Append a marker to each partition, a few in each turn of the loop, and wait until all are
-    committed.
+    committed. `own`: it comes from this node's coordinator, not from a request.
 
     Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
     NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
@@ -67,7 +67,7 @@ async def write_markers(
         if isinstance(found, ErrorCode):
             results[place] = found
             continue
-        results[place] = _append(broker, found, marker)
+        results[place] = _append(broker, found, marker, own=own)
         if not results[place] and found.log.end_offset > found.replica.high_watermark:
             waiter = _Committed(broker.coarse_ms + broker.config.get_int("request.timeout.ms"))
             found.wait_committed(found.log.end_offset, waiter)
@@ -77,7 +77,9 @@ async def write_markers(
     return results
 
 
-def _append(broker: Broker, hosted: HostedPartition, marker: Marker) -> ErrorCode:
+def _append(
+    broker: Broker, hosted: HostedPartition, marker: Marker, *, own: bool = True
+) -> ErrorCode:
     """Check and append, without waiting."""
     error = hosted.error()
     if error:
@@ -92,6 +94,8 @@ def _append(broker: Broker, hosted: HostedPartition, marker: Marker) -> ErrorCod
     )
     if code:
         return ErrorCode(code)
+    if not broker.producer_room.admit_marker(hosted, marker.producer_id, own=own):
+        return ErrorCode.NOT_ENOUGH_REPLICAS
     end = EndMarker(marker.commit, marker.coordinator_epoch)
     batch = build_marker(marker.producer_id, marker.producer_epoch, end, broker.clock.wall_ms())
     appended = append_own(hosted, batch, limited=False)

@@ -26,6 +26,8 @@ class Partitions:
     ) -> None:
         self._locate = locate
         self._load = load
+        #: Told of each partition before it is served.
+        self.on_open: Callable[[HostedPartition], None] = lambda _: None
         self._hosted: dict[tuple[str, int], HostedPartition] = {}
         self._opening: dict[tuple[str, int], asyncio.Future[None]] = {}
         self._broken: dict[tuple[str, int], ErrorCode] = {}
@@ -70,6 +72,7 @@ class Partitions:
             return error.code
         else:
             self._hosted[key] = hosted
+            self.on_open(hosted)
             return hosted
         finally:
             del self._opening[key]

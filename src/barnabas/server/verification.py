@@ -116,7 +116,7 @@ def is_forged(broker: Broker, error: ErrorCode) -> bool:
     Of others something has to be: who is refused because the coordinator is busy comes back, and a
     later batch must not overtake it (`Verification.lowest_sequence`).
     """
-    if error is ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+    if error in (ErrorCode.INVALID_PRODUCER_ID_MAPPING, ErrorCode.INVALID_REQUEST):
         return True
     return bool(error) and TRANSACTION_STATE not in broker.image.topics.by_name
 

@@ -6,8 +6,15 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.effects import Effects, Now, Ticket
-from barnabas.transactions.transaction import PREPARED, Place, State, Transaction, partitions_of
-from barnabas.wire.errors import ErrorCode
+from barnabas.transactions.transaction import (
+    PARTITION_BYTES,
+    PREPARED,
+    Place,
+    State,
+    Transaction,
+    partitions_of,
+)
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_partitions_to_txn_response import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnResponse,
@@ -37,6 +44,7 @@ def add_partitions(
     """Decide an AddPartitionsToTxn; with `verify_only` nothing is added.
 
     The reply has one error (or none) for all partitions, unless they are verified: then a result.
+    Raises `KafkaError` COORDINATOR_NOT_AVAILABLE when there is no room for them.
     """
     transaction = state.transactions.get(request.transactional_id)
     error = _check(transaction, request)
@@ -51,6 +59,7 @@ def add_partitions(
         return effects.reply(ticket, AddPartitionsToTxnResponse(results_by_transaction=[verified]))
     ongoing = transaction.state is State.ONGOING
     if not ongoing or any(place not in there for place in wanted):
+        _admit(state, transaction, {place for place in wanted if place not in there})
         value = transaction.value(State.ONGOING, now.wall)
         if not ongoing:
             value.transaction_start_timestamp_ms = now.wall
@@ -58,6 +67,12 @@ def add_partitions(
         value.client_transaction_version = client_version
         state.write(effects, request.transactional_id, value)
     return effects.reply(ticket, AddPartitionsToTxnResponse(error_code=_NONE))
+
+
+def _admit(state: TransactionsState, transaction: Transaction, new: set[Place]) -> None:
+    state.account.allowance.admit(len(new) * PARTITION_BYTES, 0, known=True)
+    if not state.may_mark(transaction.producer_id, new):
+        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def _verified(

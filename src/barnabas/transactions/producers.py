@@ -13,6 +13,7 @@ from barnabas.transactions.transaction import (
     UNLIMITED_MS,
     State,
     Transaction,
+    id_weight,
     is_exhausted,
 )
 from barnabas.wire.errors import ErrorCode
@@ -33,7 +34,8 @@ def init_producer_id(
 ) -> Effects:
     """Decide an InitProducerId with a transactional id (KIP-98, KIP-360, KIP-890, KIP-939).
 
-    Raises `KafkaError` when a new producer id is needed and none is at hand.
+    Raises `KafkaError` when a new producer id is needed and none is at hand, or when there is no
+    room for a new transactional id.
     """
     error = _check(state, request)
     if error:
@@ -41,6 +43,7 @@ def init_producer_id(
     transactional_id = request.transactional_id or ""
     transaction = state.transactions.get(transactional_id)
     if transaction is None:
+        state.account.allowance.admit(*id_weight(transactional_id), known=False)
         transaction = Transaction(transactional_id)
         transaction.producer_id = state.new_producer_id()
         # An epoch that its caller brings along means nothing here.

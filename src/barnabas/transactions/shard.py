@@ -14,12 +14,14 @@ from barnabas.transactions.settings import TransactionSettings
 from barnabas.transactions.state import TransactionsState
 from barnabas.transactions.transaction import (
     AT_REST,
+    PARTITION_BYTES,
     PREPARED,
     STATE_NAMES,
     UNLIMITED_MS,
     SendMarkers,
     State,
     Transaction,
+    id_weight,
 )
 from barnabas.wire.errors import KafkaError
 
@@ -100,7 +102,10 @@ class TransactionShard:
         assert isinstance(key, TransactionLogKey)
         transactions = self.state.transactions
         if value is None:
-            transactions.pop(key.transactional_id, None)
+            gone = transactions.pop(key.transactional_id, None)
+            if gone is not None:
+                total, excess = id_weight(key.transactional_id)
+                self.state.account.add(-total - len(gone.partitions) * PARTITION_BYTES, -excess)
             return
         assert isinstance(value, TransactionLogValue)
         if value.transaction_status not in STATE_NAMES:
@@ -108,7 +113,10 @@ class TransactionShard:
         transaction = transactions.get(key.transactional_id)
         if transaction is None:
             transaction = transactions[key.transactional_id] = Transaction(key.transactional_id)
+            self.state.account.add(*id_weight(key.transactional_id))
+        before = len(transaction.partitions)
         transaction.adopt(value, self.state.unsaid.pop(key.transactional_id, None))
+        self.state.account.add((len(transaction.partitions) - before) * PARTITION_BYTES)
 
     def replay_marker(self, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
         """No transaction ever covers __transaction_state."""
@@ -116,6 +124,7 @@ class TransactionShard:
 
     def activate(self, now: Now) -> Effects:
         """What is prepared has its markers sent; they may be there already, which does no harm."""
+        self.state.account.open()
         effects = Effects()
         effects.set_timer(ABORT, now.monotonic + self.state.settings.abort_interval_ms)
         effects.set_timer(EXPIRE, now.monotonic + self.state.settings.expire_interval_ms)
@@ -180,6 +189,7 @@ class TransactionShard:
 
     def unload(self) -> list[Ticket]:
         """Nobody waits in a shard of transactions."""
+        self.state.account.close()
         return []
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
+from barnabas.coordinator.allowance import Account
 from barnabas.coordinator.effects import Effects
 from barnabas.transactions.records.transaction_log_key import TransactionLogKey
-from barnabas.transactions.transaction import NO_PRODUCER_ID, Transaction, Unsaid
+from barnabas.transactions.transaction import NO_PRODUCER_ID, Place, Transaction, Unsaid
 
 if TYPE_CHECKING:
     from barnabas.transactions.records.transaction_log_value import TransactionLogValue
@@ -31,6 +32,9 @@ class TransactionsState:
         self.new_producer_id = new_producer_id
         self.version = version
         self.transactions: dict[str, Transaction] = {}
+        self.account = Account()
+        #: Whether these partitions have room to remember a producer id.
+        self.may_mark: Callable[[int, Iterable[Place]], bool] = lambda _id, _places: True
         #: What the last record of a transactional id could not say, until it is replayed.
         self.unsaid: dict[str, Unsaid] = {}
 

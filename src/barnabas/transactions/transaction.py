@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
+from barnabas.coordinator.allowance import text_bytes
 from barnabas.transactions.records.transaction_log_value import (
     PartitionsSchema,
     TransactionLogValue,
@@ -70,6 +71,19 @@ class Unsaid(NamedTuple):
     previous_producer_id: int
     next_producer_id: int
     client_version: int
+
+
+ID_BYTES: Final = 1024
+"""What a transactional id of up to `ORDINARY_ID_BYTES` counts as; longer ones have an excess."""
+ORDINARY_ID_BYTES: Final = 256
+PARTITION_BYTES: Final = 150
+"""What a partition of an open transaction takes."""
+
+
+def id_weight(transactional_id: str) -> tuple[int, int]:
+    """(total, excess) that an id takes of its allowance."""
+    excess = max(0, text_bytes(transactional_id) - ORDINARY_ID_BYTES)
+    return ID_BYTES + excess, excess
 
 
 class Transaction:

@@ -41,6 +41,7 @@ from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 from tests.property.coordinators.classic_model import ClassicModel
 from tests.property.coordinators.classic_state import PREPARING, STABLE, Answer, Group
 from tests.property.coordinators.late_desk import LateDesk, LatePaper
+from tests.property.coordinators.weighing import check_weights
 
 GROUPS = ("g", "h")
 PROTOCOLS: tuple[tuple[tuple[str, bytes], ...], ...] = (
@@ -446,8 +447,8 @@ class ClassicGroups(RuleBasedStateMachine):
         """G3, and the same state as the model."""
         if not hasattr(self, "model"):
             return
-        state = self.desk.shard.state
-        assert set(state.groups) == set(self.model.groups)
+        check_weights(self.desk.shard.state)
+        assert set(self.desk.shard.state.groups) == set(self.model.groups)
         for name, expected in self.model.groups.items():
             group = self.desk.group(name)
             assert (group.state.value, group.generation) == (expected.state, expected.generation)

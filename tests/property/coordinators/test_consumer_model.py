@@ -38,6 +38,7 @@ from tests.property.coordinators.consumer_model import (
     Told,
 )
 from tests.property.coordinators.reading_model import LOOK_AGAIN_MS, Found, Row
+from tests.property.coordinators.weighing import check_weights
 from tests.unit.groups.consumer_desk import ConsumerDesk, World
 from tests.unit.groups.desk import START_MS
 
@@ -407,6 +408,10 @@ class Beside(RuleBasedStateMachine):
         self.model.crash(self.model.group)
 
     # -- the same --------------------------------------------------------------------------------
+
+    @invariant()
+    def memory_is_counted(self) -> None:
+        check_weights(self.desk.shard.state)
 
     @invariant()
     def same_group(self) -> None:

@@ -26,6 +26,7 @@ from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.join_group_response import JoinGroupResponse
 from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 from tests.in_turn import in_turn
+from tests.property.coordinators.weighing import check_weights
 from tests.unit.groups.consumer_desk import ConsumerDesk
 from tests.unit.groups.desk import Paper
 from tests.unit.groups.test_consumer_migration import assignment, subscription
@@ -271,6 +272,10 @@ class MixedGroups(RuleBasedStateMachine):
                     self.nothing_is_owned_twice()
         owned = [number for client in self.clients.values() for number in client.owned]
         assert sorted(owned) == list(range(self.desk.world.topics["t"])), "G4"
+
+    @invariant()
+    def memory_is_counted(self) -> None:
+        check_weights(self.desk.shard.state)
 
     @invariant()
     def nothing_is_owned_twice(self) -> None:

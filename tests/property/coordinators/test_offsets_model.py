@@ -43,6 +43,7 @@ from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequestTopic,
 )
 from tests.property.coordinators.late_desk import LateDesk
+from tests.property.coordinators.weighing import check_weights
 
 GROUPS, TOPICS, PARTITIONS, PRODUCERS = ("g", "h"), ("t", "u"), (0, 1), (5, 6, 7)
 IDS = {"t": bytes([1] * 16), "u": bytes(16)}
@@ -319,6 +320,10 @@ class Offsets(RuleBasedStateMachine):
         kept = min(self.desk.committed + batches, len(self.desk.ends))
         self.desk.crash(kept)
         del self.batches[kept:]
+
+    @invariant()
+    def memory_is_counted(self) -> None:
+        check_weights(self.desk.shard.state)
 
     @invariant()
     def everything_is_what_the_log_says(self) -> None:

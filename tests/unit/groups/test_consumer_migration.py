@@ -362,7 +362,8 @@ def test_a_downgraded_group_knows_all_protocols_of_its_members() -> None:
     other = desk.join(protocols={"roundrobin": subscription(["t"])}).response
     assert other.error_code == ErrorCode.MEMBER_ID_REQUIRED
     desk.reload()
-    assert desk.group().subscribed == frozenset({"t"})
+    assert len(desk.group().subscribed or ()) == 1
+    assert desk.group().is_subscribed("t")
 
 
 def test_a_downgrade_cut_short_by_a_crash_still_rebalances() -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from barnabas.groups.consumer.steps import FEW_NAMES
+import tracemalloc
+
+from barnabas.groups.consumer.member import FEW_NAMES
 from barnabas.groups.consumer.topics import TopicFacts
 from barnabas.wire.errors import ErrorCode
 from tests.unit.groups.consumer_desk import ConsumerDesk
+from tests.unit.groups.test_consumer_migration import MigrationDesk, assignment, subscription
 
 MANY = 2_000
 NOWHERE = [f"nowhere{number}" for number in range(MANY)]
@@ -59,3 +62,38 @@ def test_members_that_read_the_same_share_the_names_after_a_load_too() -> None:
     for member in ("a", "b"):
         desk.beat(member, -1)
     assert desk.shard.state.subscribed_bytes == 0
+
+
+def test_an_upgrade_is_no_way_around_the_bound_on_names() -> None:
+    desk = MigrationDesk()
+    desk.classic(metadata=subscription(NOWHERE))
+    assert desk.start("new", is_full=lambda: True).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert len(desk.group().members) == 2
+
+
+def test_an_upgrade_keeps_no_made_up_partitions() -> None:
+    desk = MigrationDesk()
+    desk.classic(assignment({"t": list(range(-1, MANY))}))
+    desk.start("new")
+    assert [list(each) for each in desk.member(desk.owner).assigned.values()] == [list(range(6))]
+
+
+def test_former_instance_ids_of_a_member_are_not_kept() -> None:
+    desk = ConsumerDesk()
+    for instance_id in "xyz":
+        desk.start("a", instance_id=instance_id)
+    assert desk.consumers().static_ids == {"z": "a"}
+
+
+def test_the_topics_of_a_classic_group_take_no_more_than_was_sent() -> None:
+    desk, said = MigrationDesk(), subscription(NOWHERE)
+    desk.classic(metadata=said)
+    group = desk.group()
+    assert not group.is_subscribed("t")
+    group.note_subscriptions()
+    tracemalloc.start()
+    try:
+        assert all(map(group.is_subscribed, NOWHERE))
+        assert tracemalloc.get_traced_memory()[0] < len(said)
+    finally:
+        tracemalloc.stop()

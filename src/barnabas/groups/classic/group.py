@@ -6,10 +6,12 @@ from collections import Counter
 from enum import Enum
 from typing import Final
 
+from barnabas.coordinator.allowance import text_bytes
 from barnabas.coordinator.effects import Effects
 from barnabas.groups.classic.member import ClassicMember, Protocol
-from barnabas.groups.classic.subscriptions import CONSUMER, subscribed_topics
+from barnabas.groups.classic.subscriptions import CONSUMER, TopicSet, subscribed_topics
 from barnabas.groups.records.group_metadata_key import GroupMetadataKey
+from barnabas.groups.weights import ids_bytes, protocols_bytes
 from barnabas.wire.errors import ErrorCode
 
 
@@ -35,6 +37,8 @@ class ClassicGroup:
     """
 
     __slots__ = (
+        "_generation_bytes",
+        "_members_bytes",
         "_metadata",
         "_subscribed",
         "_supporters",
@@ -66,6 +70,9 @@ class ClassicGroup:
         self.protocol: str | None = None
         self.leader_id: str | None = None
         self.members: dict[str, ClassicMember] = {}
+        self._members_bytes = 0
+        self._generation_bytes = 0
+        """Of the subscriptions of its generation, which outlive members until the next one."""
         self._waiting: set[str] = set()
         """Members whose JoinGroup waits: asked for with each of them."""
         self._supporters: Counter[str] = Counter()
@@ -76,7 +83,7 @@ class ClassicGroup:
         """Ids that were given out with MEMBER_ID_REQUIRED."""
         self._metadata: list[bytes] | None = None
         """What the consumers of its generation said, until somebody asks for their topics."""
-        self._subscribed: frozenset[str] | None = None
+        self._subscribed: TopicSet | None = None
         self.unsynced: dict[str, None] = {}
         self.initial = False
         """The rebalance under way is the first one of an empty group: it waits for others."""
@@ -101,6 +108,7 @@ class ClassicGroup:
             self.static_ids[member.instance_id] = member.member_id
         self.members[member.member_id] = member
         member.enter(self._waiting)
+        self._members_bytes += member.said_bytes
         self._supporters.update(member.protocol_names)
         self.leader_id = self.leader_id or member.member_id
         self.pending_ids.pop(member.member_id, None)
@@ -110,6 +118,7 @@ class ClassicGroup:
         member = self.members.pop(member_id, None)
         if member is not None:
             member.quit()
+            self._members_bytes -= member.said_bytes
             self._withdraw(member.protocol_names)
             if self.static_ids.get(member.instance_id or "") == member_id:
                 del self.static_ids[member.instance_id or ""]
@@ -120,10 +129,28 @@ class ClassicGroup:
 
     def set_protocols(self, member: ClassicMember, protocols: tuple[Protocol, ...]) -> None:
         """A member joins again with other protocols, or the same."""
+        if protocols != member.protocols:
+            self._members_bytes += protocols_bytes(protocols) - protocols_bytes(member.protocols)
         before, member.protocols = member.protocol_names, protocols
         if member.protocol_names != before:
             self._withdraw(before)
             self._supporters.update(member.protocol_names)
+
+    def assign(self, member: ClassicMember, assignment: bytes) -> None:
+        """A member has another assignment."""
+        self._members_bytes += len(assignment) - len(member.assignment)
+        member.assignment = assignment
+
+    @property
+    def said_bytes(self) -> int:
+        """About what it keeps of what clients have said (`groups/weights.py`)."""
+        kind = text_bytes(self.protocol_type or "")
+        return kind + max(self._members_bytes, self._generation_bytes)
+
+    @property
+    def derived_bytes(self) -> int:
+        """What the node has worked out for it: nothing, its leader does that."""
+        return 0
 
     def _withdraw(self, protocols: set[str]) -> None:
         """A member supports these no more; names that nobody supports are not kept."""
@@ -146,6 +173,7 @@ class ClassicGroup:
             old.assignment,
         )
         old.quit()
+        self._members_bytes += new.said_bytes - old.said_bytes
         self.members[new_id] = new
         new.enter(self._waiting)
         if self.leader_id == old.member_id:
@@ -158,6 +186,7 @@ class ClassicGroup:
         self.set_protocols(new, old.protocols)
         del self.members[new.member_id]
         new.quit()
+        self._members_bytes += old.said_bytes - new.said_bytes
         self.members[old.member_id] = old
         old.joining = old.syncing = None
         old.enter(self._waiting)
@@ -239,9 +268,10 @@ class ClassicGroup:
         if self.protocol_type == CONSUMER:
             protocol = self.protocol or ""
             self._metadata = [each.metadata(protocol) for each in self.members.values()]
+        self._generation_bytes = ids_bytes(self.protocol) + sum(map(len, self._metadata or []))
 
     @property
-    def subscribed(self) -> frozenset[str] | None:
+    def subscribed(self) -> TopicSet | None:
         """The topics that its consumers read; None when it has no consumers, or nobody knows."""
         if self._metadata is not None:
             self._subscribed = subscribed_topics(set(self._metadata))

@@ -18,6 +18,7 @@ from barnabas.groups.classic.rebalance import (
 )
 from barnabas.groups.classic.records import write_generation, write_new_group
 from barnabas.groups.classic.timers import SessionTimer
+from barnabas.groups.weights import ids_bytes, protocols_bytes
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -38,7 +39,10 @@ def join_group(
     ticket: Ticket,
     now: Now,
 ) -> Effects:
-    """Decide a JoinGroup for a group that is classic, or empty, or not there."""
+    """Decide a JoinGroup for a group that is classic, or empty, or not there.
+
+    Raises `KafkaError` when the node has no room for what it says.
+    """
     effects = Effects()
     error = check_session(state, request)
     if error:
@@ -53,7 +57,9 @@ def join_group(
             )
         if former is not None:
             former.write_tombstones(effects)
-        group = state.groups[request.group_id] = ClassicGroup(request.group_id, now.wall)
+        group = ClassicGroup(request.group_id, now.wall)
+    _admit(state, group, context, request)
+    state.groups[request.group_id] = group
     if not _has_room(state, group, request.member_id):
         group.remove(request.member_id)
         return effects.reply(ticket, refuse_join(ErrorCode.GROUP_MAX_SIZE_REACHED))
@@ -77,6 +83,23 @@ def check_session(state: GroupsState, request: JoinGroupRequest) -> ErrorCode:
     return ErrorCode.NONE if fits else ErrorCode.INVALID_SESSION_TIMEOUT
 
 
+def _admit(
+    state: GroupsState, group: ClassicGroup, context: RequestContext, request: JoinGroupRequest
+) -> None:
+    member_id, instance_id = request.member_id, request.group_instance_id
+    if not member_id and instance_id is not None:
+        member_id = group.static_ids.get(instance_id, "")
+    member, protocols = group.members.get(member_id), _protocols(request)
+    if member is None:
+        # An id that is yet to be given out begins with one of the others.
+        member_id = member_id or instance_id or context.client_id
+        ids = ids_bytes(member_id, instance_id, context.client_id, request.protocol_type)
+        state.weights.admit(group, 1, ids + protocols_bytes(protocols))
+    elif protocols != member.protocols:
+        more = protocols_bytes(protocols) - protocols_bytes(member.protocols)
+        state.weights.admit(group, 0, more)
+
+
 def _forget(
     state: GroupsState,
     group: ClassicGroup,
@@ -90,6 +113,7 @@ def _forget(
         member.settle()
     if former is not None:
         state.groups[group.group_id] = former
+    state.weigh(group.group_id)
     return Effects().reply(ticket, refuse_join(error))
 
 
@@ -249,7 +273,9 @@ def _replace_static(
             # Told of the former leader, even one that it was itself, it does not assign anew.
             response = join_response(group, member_id, leader=former_leader)
         effects.reply(ticket, response)
-        effects.refused = lambda error: _undo_replacement(group, member, old, ticket, now, error)
+        effects.refused = lambda error: _undo_replacement(
+            state, group, member, old, ticket, now, error
+        )
     elif before in (State.STABLE, State.COMPLETING):
         prepare(state, group, effects, now)
     else:
@@ -257,6 +283,7 @@ def _replace_static(
 
 
 def _undo_replacement(
+    state: GroupsState,
     group: ClassicGroup,
     new: ClassicMember,
     old: ClassicMember,
@@ -267,5 +294,6 @@ def _undo_replacement(
     """The log does not take the new id: the client comes back, and finds the old member."""
     effects = Effects()
     group.undo_replacement(new, old)
+    state.weigh(group.group_id)
     restart_session(effects, group, old, now)
     return effects.reply(ticket, refuse_join(error))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from barnabas.groups.weights import ids_bytes, protocols_bytes
 from barnabas.wire.limits import MAX_STRING_BYTES
 from barnabas.wire.writing import too_long
 
@@ -118,6 +119,12 @@ class ClassicMember:
             texts = (self.member_id, self.instance_id, self.client_id, self.client_host)
             self._identity = b"".join(map(_text, texts))
         return self._identity
+
+    @property
+    def said_bytes(self) -> int:
+        """About what its ids, its protocols and its assignment take."""
+        ids = ids_bytes(self.member_id, self.instance_id, self.client_id)
+        return ids + protocols_bytes(self.protocols) + len(self.assignment)
 
     @property
     def protocol_names(self) -> set[str]:

@@ -153,7 +153,7 @@ def sync_phase_over(state: GroupsState, group: ClassicGroup, effects: Effects, n
 def abandon_assignment(group: ClassicGroup, effects: Effects, now: Now, error: ErrorCode) -> None:
     """The assignment that members wait for will not come."""
     for member in group.members.values():
-        member.assignment = b""
+        group.assign(member, b"")
         if member.syncing is not None:
             effects.reply(member.syncing, refuse_sync(error))
             member.syncing = None

@@ -57,6 +57,6 @@ def adopt_generation(group: ClassicGroup, record: GenerationRecord) -> None:
     for member_id, assignment in record.assignments.items():
         member = group.members.get(member_id)
         if member is not None:
-            member.assignment = assignment
+            group.assign(member, assignment)
     if group.state is State.COMPLETING and group.generation == record.generation:
         group.move_to(State.STABLE, record.state_ms)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_left
 from collections.abc import Iterable
 from struct import Struct
 from typing import Final
+
+from xxhash import xxh3_64_intdigest
 
 from barnabas.wire.codec import decode
 from barnabas.wire.errors import ProtocolError
@@ -16,7 +20,27 @@ CONSUMER: Final = "consumer"
 _VERSION: Final = Struct(">h")
 
 
-def subscribed_topics(metadata: Iterable[bytes]) -> frozenset[str] | None:
+class TopicSet:
+    """Names as hashes of eight bytes: as a set of strings they take twenty times what a client sent.
+
+    A collision would only keep an offset from being deleted.
+    """
+
+    __slots__ = ("_hashes",)
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._hashes = array("Q", sorted(map(xxh3_64_intdigest, map(str.encode, names))))
+
+    def __len__(self) -> int:
+        return len(self._hashes)
+
+    def __contains__(self, name: str) -> bool:
+        wanted = xxh3_64_intdigest(name.encode())
+        at = bisect_left(self._hashes, wanted)
+        return at < len(self._hashes) and self._hashes[at] == wanted
+
+
+def subscribed_topics(metadata: Iterable[bytes]) -> TopicSet | None:
     """The topics in the subscriptions of all members; None when one of them is none.
 
     Only what version 0 has is read, which all versions begin with.
@@ -30,4 +54,4 @@ def subscribed_topics(metadata: Iterable[bytes]) -> frozenset[str] | None:
         except ProtocolError:
             return None
         topics.update(found.topics)
-    return frozenset(topics)
+    return TopicSet(topics)

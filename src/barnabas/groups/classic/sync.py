@@ -15,7 +15,7 @@ from barnabas.groups.classic.rebalance import (
 )
 from barnabas.groups.classic.records import write_generation
 from barnabas.groups.classic.timers import SyncTimer
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 
 if TYPE_CHECKING:
@@ -73,6 +73,14 @@ def _assign(
 ) -> None:
     """Everybody who waits is answered with what the record will say."""
     assignments = {each.member_id: each.assignment for each in request.assignments}
+    more = sum(
+        len(assignments.get(m.member_id, b"")) - len(m.assignment) for m in group.members.values()
+    )
+    try:
+        state.weights.admit(group, 0, more)
+    except KafkaError as full:
+        _start_over(state, group, effects, now, full.code)
+        return
     waiting = _take_waiting(group)
     write_generation(effects, group, assignments)
     for member, waiter in waiting:
@@ -84,11 +92,18 @@ def _assign(
         after = Effects()
         for member, waiter in waiting:
             member.syncing = waiter
-        abandon_assignment(group, after, now, error)
-        prepare(state, group, after, now)
+        _start_over(state, group, after, now, error)
         return after
 
     effects.refused = refused
+
+
+def _start_over(
+    state: GroupsState, group: ClassicGroup, effects: Effects, now: Now, error: ErrorCode
+) -> None:
+    abandon_assignment(group, effects, now, error)
+    prepare(state, group, effects, now)
+    state.weigh(group.group_id)
 
 
 def _take_waiting(group: ClassicGroup) -> list[tuple[ClassicMember, Ticket]]:

@@ -80,7 +80,7 @@ def downgrade(
     for member_id, each in classic.members.items():
         source = sources[member_id]
         theirs = _held(group.members[source]) if rebalance else group.target_of(source)
-        each.assignment = _assignment(state, each.metadata(classic.protocol), theirs)
+        classic.assign(each, _assignment(state, each.metadata(classic.protocol), theirs))
     classic.move_to(State.STABLE, now.wall)
     write_generation(
         effects, classic, {m.member_id: m.assignment for m in classic.members.values()}

@@ -7,8 +7,9 @@ from collections.abc import Container, Iterable, Set
 from enum import Enum
 from typing import Final, NamedTuple, TypeVar
 
+from barnabas.coordinator.allowance import text_bytes
 from barnabas.coordinator.effects import Effects
-from barnabas.groups.consumer.member import ConsumerMember, Partitions, Subscription
+from barnabas.groups.consumer.member import ConsumerMember, Partitions, Subscription, said_by
 from barnabas.groups.consumer.records import write_group_tombstones
 from barnabas.groups.consumer.targets import Targets
 from barnabas.groups.consumer.topics import in_both
@@ -24,6 +25,10 @@ NO_PARTITIONS: Final[Partitions] = {}
 
 #: What a topic's name takes in a subscription, beside its characters.
 NAME_BYTES: Final = 200
+#: What a partition takes in a target, and again when it is held; and a topic that an expression matches.
+ENTRY_BYTES: Final = 80
+#: What a topic takes of which the group holds partitions.
+TOPIC_BYTES: Final = 800
 
 #: How long the hash of the metadata counts when no topic changes (Kafka's): 24 days.
 METADATA_REFRESH_MS: Final = (1 << 31) - 1
@@ -59,6 +64,7 @@ class ConsumerGroup:
     """
 
     __slots__ = (
+        "_entries",
         "_holders",
         "_shared",
         "assignment_epoch",
@@ -78,6 +84,7 @@ class ConsumerGroup:
         "refresh_epoch",
         "regexes",
         "resolved",
+        "said_bytes",
         "static_ids",
         "subscribed_bytes",
         "subscribers",
@@ -101,6 +108,10 @@ class ConsumerGroup:
         self._shared: dict[Subscription, tuple[frozenset[str], int]] = {}
         """The names of a subscription, and about what they take."""
         self.subscribed_bytes = 0
+        self.said_bytes = 0
+        """About what it keeps of what clients have said (`groups/weights.py`)."""
+        self._entries = 0
+        """Partitions that are held, and topics that expressions match."""
         self.names: Counter[str] = Counter()
         self.by_regex: Counter[str] = Counter()
         self.regexes: Counter[str] = Counter()
@@ -140,6 +151,8 @@ class ConsumerGroup:
             return
         if old is not None:
             self._uncount(old)
+            if self.static_ids.get(old.instance_id or "") == old.member_id:
+                del self.static_ids[old.instance_id or ""]
         self._count(member)
         if member.instance_id is not None:
             self.static_ids[member.instance_id] = member.member_id
@@ -158,8 +171,9 @@ class ConsumerGroup:
     def _count(self, member: ConsumerMember) -> None:
         subscription = member.subscription
         self.subscribers[subscription] += 1
+        self.said_bytes += said_by(member)
         if subscription not in self._shared:
-            size = len(member.names) * NAME_BYTES + sum(map(len, member.names))
+            size = len(member.names) * NAME_BYTES + text_bytes("".join(member.names))
             self._shared[subscription] = member.names, size
             self.subscribed_bytes += size
         self.names.update(member.names)
@@ -173,6 +187,7 @@ class ConsumerGroup:
         _take(self.subscribers, (member.subscription,))
         if member.subscription not in self.subscribers:
             self.subscribed_bytes -= self._shared.pop(member.subscription)[1]
+        self.said_bytes -= said_by(member)
         _take(self.names, member.names)
         _take(self.regexes, _regex_of(member))
         _take(self.assignors, _assignor_of(member))
@@ -183,6 +198,7 @@ class ConsumerGroup:
     def _hold(self, member: ConsumerMember) -> None:
         for held in (member.assigned, member.revoking):
             for topic, partitions in held.items():
+                self._entries += len(partitions)
                 holders = self._holders.setdefault(topic, {})
                 for partition in partitions:
                     holders[partition] = max(member.epoch, holders.get(partition, member.epoch))
@@ -190,6 +206,7 @@ class ConsumerGroup:
     def _release(self, member: ConsumerMember) -> None:
         for held in (member.assigned, member.revoking):
             for topic, partitions in held.items():
+                self._entries -= len(partitions)
                 holders = self._holders.get(topic)
                 if holders is None:
                     continue
@@ -199,6 +216,11 @@ class ConsumerGroup:
                         del holders[partition]
                 if not holders:
                     del self._holders[topic]
+
+    @property
+    def derived_bytes(self) -> int:
+        """About what the node has worked out for it: assignments, and the topics of expressions."""
+        return (self._entries + self.targets.total) * ENTRY_BYTES + len(self._holders) * TOPIC_BYTES
 
     def held(self, topic_id: bytes) -> Container[int]:
         """The partitions of a topic that a member holds."""
@@ -215,9 +237,11 @@ class ConsumerGroup:
         old = self.resolved.pop(regex, None)
         if old is not None:
             _take(self.by_regex, old.topics)
+            self._entries -= len(old.topics)
         if resolved is not None:
             self.resolved[regex] = resolved
             self.by_regex.update(resolved.topics)
+            self._entries += len(resolved.topics)
 
     @property
     def topics(self) -> set[str]:
@@ -367,6 +391,8 @@ def _same_subscription(old: ConsumerMember, new: ConsumerMember) -> bool:
         and old.assignor == new.assignor
         and old.classic is new.classic
         and old.instance_id == new.instance_id
+        and old.rack_id == new.rack_id
+        and old.client_id == new.client_id
     )
 
 

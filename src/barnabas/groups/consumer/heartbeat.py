@@ -71,7 +71,7 @@ def _stay(
     now: Now,
 ) -> Effects:
     effects = Effects()
-    group = _find_group(state, request, effects, now)
+    group = _find_group(state, context, request, effects, now)
     check_room(state, group, request.member_id)
     member_id = request.member_id or state.new_id()
     old = _find_member(group, request, member_id, effects)
@@ -104,7 +104,11 @@ def _stay(
 
 
 def _find_group(
-    state: GroupsState, request: ConsumerGroupHeartbeatRequest, effects: Effects, now: Now
+    state: GroupsState,
+    context: RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+    effects: Effects,
+    now: Now,
 ) -> ConsumerGroup:
     """The group; who joins makes it, or makes one of a classic group (section 4 of the facts)."""
     group_id = request.group_id
@@ -118,7 +122,7 @@ def _find_group(
             if group.state is ClassicState.EMPTY:
                 group.write_tombstones(effects)
                 return ConsumerGroup(group_id)
-            return upgrade(state, group, effects, now)
+            return upgrade(state, group, context, effects, now)
     raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"There is no consumer group {group_id}.")
 
 

@@ -6,6 +6,12 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
+from barnabas.coordinator.allowance import text_bytes
+from barnabas.groups.weights import ids_bytes, protocols_bytes
+
+FEW_NAMES: Final = 10
+"""So many names of topics count as part of their member; more have a bound of their own."""
+
 JOINING: Final = 0
 LEFT: Final = -1
 AWAY: Final = -2
@@ -133,6 +139,16 @@ class ConsumerMember(NamedTuple):
         """The epoch in which it got a partition that it owns or has to give up."""
         epoch = self.assigned.get(topic_id, {}).get(partition)
         return self.revoking.get(topic_id, {}).get(partition) if epoch is None else epoch
+
+
+def said_by(member: ConsumerMember) -> int:
+    """About what a member's ids, few names and classic protocols take, in bytes."""
+    size = ids_bytes(
+        member.member_id, member.instance_id, member.rack_id, member.client_id, member.regex
+    )
+    if len(member.names) <= FEW_NAMES:
+        size += text_bytes("".join(member.names))
+    return size if member.classic is None else size + protocols_bytes(member.classic.protocols)
 
 
 def stamped(partitions: Mapping[bytes, Iterable[int]], epoch: int) -> dict[bytes, dict[int, int]]:

@@ -65,6 +65,7 @@ def replay_consumer(state: GroupsState, record: AnyRecord) -> None:
         return
     before = group.subscribed_bytes
     _replay(state, group, key, value)
+    state.weigh(group.group_id)
     state.subscribed_bytes += group.subscribed_bytes - before
 
 
@@ -100,6 +101,7 @@ def replay_ready(state: GroupsState, record: MemberOfGroup) -> None:
     if group is not None:
         before = group.subscribed_bytes
         record.replay(group)
+        state.weigh(group.group_id)
         state.subscribed_bytes += group.subscribed_bytes - before
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.consumer.group import ConsumerGroup
-from barnabas.groups.consumer.member import JOINING, ConsumerMember, MemberState
+from barnabas.groups.consumer.member import FEW_NAMES, JOINING, ConsumerMember, MemberState, said_by
 from barnabas.groups.consumer.ready import write_current, write_member, write_target
 from barnabas.groups.consumer.reconcile import Goal, Owned, reconcile
 from barnabas.groups.consumer.records import (
@@ -22,10 +22,6 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 if TYPE_CHECKING:
     from barnabas.groups.context import RequestContext
     from barnabas.groups.state import GroupsState
-
-
-#: So many names a member may have in any case.
-FEW_NAMES: Final = 10
 
 
 def restart_session(
@@ -75,7 +71,8 @@ def subscription_changed(
     The join of a `classic` member waits for no regular expression. Raises `KafkaError`.
     """
     if names_changed:
-        _check_memory(group, new, context)
+        check_names(group, new, context)
+    _admit(state, group, new)
     change = update_regexes(state, group, old, new, context, effects, now)
     changed = names_changed or change is not RegexChange.NONE
     bump = changed if classic else names_changed or change is RegexChange.RESOLVED
@@ -92,8 +89,21 @@ def subscription_changed(
     return changed, epoch
 
 
-def _check_memory(group: ConsumerGroup, member: ConsumerMember, context: RequestContext) -> None:
-    """Names that another member has take nothing, and a few no more than the member itself."""
+def _admit(state: GroupsState, group: ConsumerGroup, member: ConsumerMember) -> None:
+    """What a new subscription will be assigned is not known yet: it needs some room to be left."""
+    former = group.static_member(member.instance_id) or group.member(member.member_id)
+    if former is None:
+        state.weights.admit(group, 1, said_by(member))
+    elif former != member:
+        unknown = member.subscription not in group.subscribers
+        state.weights.admit(group, 0, said_by(member) - said_by(former), at_least=int(unknown))
+
+
+def check_names(group: ConsumerGroup, member: ConsumerMember, context: RequestContext) -> None:
+    """Names that another member has take nothing, and a few no more than the member itself.
+
+    Raises `KafkaError` GROUP_MAX_SIZE_REACHED.
+    """
     if (
         len(member.names) > FEW_NAMES
         and member.subscription not in group.subscribers

@@ -16,11 +16,13 @@ class Targets:
     one gives it up.
     """
 
-    __slots__ = ("_highest", "_owners", "of", "sizes")
+    __slots__ = ("_highest", "_owners", "of", "sizes", "total")
 
     def __init__(self) -> None:
         self.of: dict[str, Partitions] = {}
         self.sizes: dict[str, int] = {}
+        self.total = 0
+        """The sum of `sizes`."""
         self._owners: dict[bytes, dict[int, str]] = {}
         """Topic id -> partition -> who is to own it."""
         self._highest: dict[bytes, int] = {}
@@ -47,13 +49,14 @@ class Targets:
             owners.update(dict.fromkeys(new, member_id))
             self._highest[topic] = max(self._highest[topic], parts[-1])
         self.of[member_id] = partitions if len(partitions) < 2 else dict(sorted(partitions.items()))
+        self.total += size - self.sizes.get(member_id, 0)
         self.sizes[member_id] = size
 
     def remove(self, member_id: str) -> None:
         """A member is gone."""
         old = self.of.pop(member_id, None)
         if old is not None:
-            del self.sizes[member_id]
+            self.total -= self.sizes.pop(member_id)
             self._take(member_id, old, {})
 
     def _take(self, member_id: str, old: Partitions, new: Partitions) -> None:

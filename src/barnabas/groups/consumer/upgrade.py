@@ -20,18 +20,22 @@ from barnabas.groups.consumer.member import (
 )
 from barnabas.groups.consumer.ready import write_current, write_member, write_target
 from barnabas.groups.consumer.records import write_epoch, write_target_epoch
+from barnabas.groups.consumer.steps import check_names
 from barnabas.groups.consumer.timers import ConsumerTimer, Wait
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
+    from barnabas.groups.context import RequestContext
     from barnabas.groups.state import GroupsState
 
 
-def upgrade(state: GroupsState, classic: ClassicGroup, effects: Effects, now: Now) -> ConsumerGroup:
+def upgrade(
+    state: GroupsState, classic: ClassicGroup, context: RequestContext, effects: Effects, now: Now
+) -> ConsumerGroup:
     """The consumer group with the members of the classic one, in the classic protocol.
 
     The group counts once its records are replayed. Who waits in the classic group is told to join
-    again. Raises `KafkaError` GROUP_ID_NOT_FOUND when it cannot become one.
+    again. Raises `KafkaError` GROUP_ID_NOT_FOUND when it cannot become one, and as `check_names`.
     """
     _check(state, classic)
     group = ConsumerGroup(classic.group_id)
@@ -39,7 +43,9 @@ def upgrade(state: GroupsState, classic: ClassicGroup, effects: Effects, now: No
     protocol = classic.protocol or classic.select_protocol()
     try:
         for member in classic.members.values():
-            _take_over(state, group, member, protocol, classic.generation)
+            taken = _take_over(state, group, member, protocol, classic.generation)
+            check_names(group, taken, context)
+            group.put(taken)
     except ProtocolError as error:
         raise _cannot(classic, f"its members' metadata is malformed: {error}") from error
     group.metadata_hash = state.hashes.of_group(group.topics)
@@ -75,7 +81,7 @@ def _cannot(classic: ClassicGroup, reason: str) -> KafkaError:
 
 def _take_over(
     state: GroupsState, group: ConsumerGroup, member: ClassicMember, protocol: str, epoch: int
-) -> None:
+) -> ConsumerMember:
     assigned: dict[bytes, tuple[int, ...]] = {}
     if member.assignment:
         found = read_assignment(member.assignment)
@@ -84,24 +90,24 @@ def _take_over(
         for part in found.assigned_partitions:
             topic = state.topics.by_name(part.topic)
             if topic is not None:
-                assigned[topic.topic_id] = in_order(part.partitions)
+                # A leader may have made up any number of them.
+                real = (each for each in part.partitions if 0 <= each < topic.partitions)
+                assigned[topic.topic_id] = in_order(real)
     subscription = read_subscription(member.metadata(protocol))
     protocols = tuple(ClassicProtocol(p.name, bytes(p.metadata)) for p in member.protocols)
     group.targets.put(member.member_id, assigned)
-    group.put(
-        ConsumerMember(
-            member.member_id,
-            epoch,
-            epoch,
-            instance_id=member.instance_id,
-            rack_id=subscription.rack_id or None,
-            rebalance_timeout_ms=member.rebalance_timeout_ms,
-            client_id=member.client_id,
-            client_host=member.client_host,
-            names=frozenset(subscription.topics),
-            assigned=stamped(assigned, epoch),
-            classic=ClassicFacts(member.session_timeout_ms, protocols),
-        )
+    return ConsumerMember(
+        member.member_id,
+        epoch,
+        epoch,
+        instance_id=member.instance_id,
+        rack_id=subscription.rack_id or None,
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        names=frozenset(subscription.topics),
+        assigned=stamped(assigned, epoch),
+        classic=ClassicFacts(member.session_timeout_ms, protocols),
     )
 
 

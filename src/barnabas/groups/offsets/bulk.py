@@ -87,7 +87,11 @@ class BulkOffsets:
                 last_ms = table.shared_time(ms)
             if topic_id != last_id:
                 last_id = table.shared_id(topic_id)
-            added += partition not in place
+            former = place.get(partition)
+            if former is None:
+                added += 1
+            elif former.metadata:
+                table.replace_metadata(former.metadata, "")
             place[partition] = Committed(
                 offset, epoch, "", last_ms, NO_EXPIRY, last_id, offsets[at]
             )

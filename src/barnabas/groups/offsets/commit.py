@@ -12,7 +12,7 @@ from barnabas.groups.consumer.commits import check_commit
 from barnabas.groups.consumer.group import ConsumerGroup
 from barnabas.groups.records.offset_commit_key import OffsetCommitKey
 from barnabas.groups.records.offset_commit_value import OffsetCommitValue
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.offset_commit_response import (
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
@@ -79,7 +79,9 @@ def commit_offsets(
 ) -> Effects:
     """Decide an OffsetCommit whose topics have names and, where known, ids."""
     effects = Effects()
-    error = _check_commit(state, context, request, effects, now)
+    error = _check_commit(state, context, request, effects, now) or _check_room(
+        state, request, pending=False
+    )
     if error:
         return Effects().reply(ticket, refuse_commit(request, error))
     retention_ms = request.retention_time_ms
@@ -105,6 +107,23 @@ def commit_offsets(
             answers.append(OffsetCommitResponsePartition(part.partition_index, code))
         response.topics.append(OffsetCommitResponseTopic(topic.name, topic.topic_id, answers))
     return effects.reply(ticket, response)
+
+
+def _check_room(
+    state: GroupsState, request: OffsetCommitRequest | TxnOffsetCommitRequest, *, pending: bool
+) -> ErrorCode:
+    limit = state.settings.offset_metadata_max_bytes
+    commits = (
+        (topic.name, part.partition_index, part.committed_metadata or "")
+        for topic in request.topics
+        for part in topic.partitions
+        if not (part.committed_metadata and _too_large(part.committed_metadata, limit))
+    )
+    try:
+        state.offsets.admit(request.group_id, commits, pending=pending)
+    except KafkaError as full:
+        return full.code
+    return ErrorCode.NONE
 
 
 def _too_large(metadata: str, limit: int) -> bool:
@@ -202,6 +221,7 @@ def commit_in_transaction(
     else:
         known = request.generation_id >= 0
         error = ErrorCode.ILLEGAL_GENERATION if known else ErrorCode.NONE
+    error = error or _check_room(state, request, pending=True)
     if error:
         return Effects().reply(ticket, refuse_txn_commit(request, error))
     limit = state.settings.offset_metadata_max_bytes

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterator
+from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Final, TypeAlias, TypeVar
 
+from barnabas.coordinator.allowance import Account, text_bytes
 from barnabas.groups.records.offset_commit_value import OffsetCommitValue
+from barnabas.groups.weights import ids_bytes
 
 NO_EXPIRY: Final = -1
 
 SHARED_MAX: Final = 10_000
 """Topics, their ids and numbers of partitions of which all offsets share one object."""
+
+#: What they take of the allowance: an offset, one that is pending, a topic of a group, a group.
+OFFSET_BYTES: Final = 200
+PENDING_BYTES: Final = 700
+TOPIC_BYTES: Final = 250
+GROUP_BYTES: Final = 1_500
+#: What metadata, or the id of a group with its copies, takes beyond this is excess.
+ORDINARY_BYTES: Final = 512
 
 
 class Committed:
@@ -76,12 +86,21 @@ def _shared(known: dict[T, T], value: T) -> T:
     return known.setdefault(value, value)
 
 
+def _excess(size: int) -> int:
+    return max(0, size - ORDINARY_BYTES)
+
+
+def _pending_bytes(group_id: str, metadata: str) -> int:
+    return ids_bytes(group_id) + text_bytes(metadata)
+
+
 class OffsetTable:
     """Offsets by group, topic and partition; and by producer id those that a transaction holds."""
 
     def __init__(self) -> None:
         self._groups: dict[str, ByTopic] = {}
         self._count = 0
+        self.account = Account()
         self._names: dict[str, str] = {}
         self._ids: dict[bytes, bytes] = {}
         self._numbers: dict[int, int] = {}
@@ -155,6 +174,49 @@ class OffsetTable:
             each.record_offset < end_offset for each in found
         )
 
+    # -- memory ----------------------------------------------------------------------------------
+
+    def admit(
+        self, group_id: str, commits: Iterable[tuple[str, int, str]], *, pending: bool
+    ) -> None:
+        """Raises `KafkaError` unless there is room for commits (topic, partition, metadata). One that
+        replaces an offset needs none, unless its metadata grows or it is `pending`."""
+        total = excess = 0
+        for topic, partition, metadata in commits:
+            former = None if pending else self.get(group_id, topic, partition)
+            if former is None:
+                size = _pending_bytes(group_id, metadata) if pending else text_bytes(metadata)
+                total += size + (PENDING_BYTES if pending else OFFSET_BYTES)
+                excess += _excess(size)
+            elif metadata:
+                size, before = text_bytes(metadata), text_bytes(former.metadata)
+                total += max(0, size - before)
+                excess += max(0, _excess(size) - _excess(before))
+        if not total:
+            return
+        known = group_id in self._groups
+        if not known:
+            total += GROUP_BYTES + ids_bytes(group_id)
+            excess += _excess(ids_bytes(group_id))
+        self.account.allowance.admit(total, excess, known=known)
+
+    def has_room_for(self, place: Place) -> bool:
+        """Whether commits without metadata may be written there without asking `admit` each time."""
+        room = self.account.allowance.fits(GROUP_BYTES + OFFSET_BYTES, 0, known=False)
+        return room or self.get(*place) is not None
+
+    def replace_metadata(self, old: str, new: str) -> None:
+        """An offset has other metadata."""
+        self._charge(-1, 0, text_bytes(old))
+        self._charge(1, 0, text_bytes(new))
+
+    def _charge(self, sign: int, fixed: int, text: int) -> None:
+        self.account.add(sign * (fixed + text), sign * _excess(text))
+
+    def _charge_pending(self, sign: int, place: Place, committed: Committed | None) -> None:
+        if committed is not None:
+            self._charge(sign, PENDING_BYTES, _pending_bytes(place[0], committed.metadata))
+
     # -- replay ----------------------------------------------------------------------------------
 
     def put(self, place: Place, committed: Committed) -> None:
@@ -166,10 +228,13 @@ class OffsetTable:
         if former is not None and former.topic_id == committed.topic_id:
             committed.topic_id = former.topic_id  # which is shared, and so is the key that stays
         else:
-            self._count += former is None
+            self.added(int(former is None))
             committed.topic_id = self.shared_id(committed.topic_id)
             partition = self.shared_number(partition)
         partitions[partition] = committed
+        before = "" if former is None else former.metadata
+        if before or committed.metadata:
+            self.replace_metadata(before, committed.metadata)
 
     def place(self, group_id: str, topic: str) -> dict[int, Committed]:
         """Where the offsets of a group for a topic are. For `put` and for `BulkOffsets`, which puts
@@ -177,14 +242,17 @@ class OffsetTable:
         topics = self._groups.get(group_id)
         if topics is None:
             topics = self._groups[group_id] = {}
+            self._charge(1, GROUP_BYTES, ids_bytes(group_id))
         partitions = topics.get(topic)
         if partitions is None:
             partitions = topics[_shared(self._names, topic)] = {}
+            self.account.add(TOPIC_BYTES)
         return partitions
 
     def added(self, count: int) -> None:
         """So many offsets are there that were not."""
         self._count += count
+        self.account.add(count * OFFSET_BYTES)
 
     def shared_id(self, topic_id: bytes) -> bytes:
         """The one object for a topic's id."""
@@ -202,6 +270,8 @@ class OffsetTable:
 
     def put_pending(self, producer_id: int, place: Place, committed: Committed) -> None:
         """An offset is committed if the transaction of this producer is."""
+        self._charge_pending(-1, place, self._pending.get(producer_id, {}).get(place))
+        self._charge_pending(1, place, committed)
         self._pending.setdefault(producer_id, {})[place] = committed
         group_id, topic, partition = place
         opened = self._open.setdefault(group_id, {})
@@ -212,19 +282,25 @@ class OffsetTable:
         group_id, topic, partition = place
         topics = self._groups.get(group_id)
         if topics is not None and topic in topics:
-            self._count -= topics[topic].pop(partition, None) is not None
+            gone = topics[topic].pop(partition, None)
+            if gone is not None:
+                self._count -= 1
+                self._charge(-1, OFFSET_BYTES, text_bytes(gone.metadata))
             if not topics[topic]:
                 del topics[topic]
+                self.account.add(-TOPIC_BYTES)
             if not topics:
                 del self._groups[group_id]
+                self._charge(-1, GROUP_BYTES, ids_bytes(group_id))
         for producer_id in list(self._open.get(group_id, {}).get((topic, partition), ())):
-            self._pending[producer_id].pop(place, None)
+            self._charge_pending(-1, place, self._pending[producer_id].pop(place, None))
             self._close(producer_id, place)
 
     def end_transaction(self, producer_id: int, *, commit: bool) -> None:
         """The marker of a producer: the later record wins over what was committed without it."""
         for place, committed in self._pending.pop(producer_id, {}).items():
             self._close(producer_id, place)
+            self._charge_pending(-1, place, committed)
             current = self.get(*place)
             if commit and (current is None or committed.record_offset > current.record_offset):
                 self.put(place, committed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any, Final
 
+from barnabas.config.own import MEMBERS_BYTES, OFFSETS_BYTES
 from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.classic.given import Given, GivenIds
 from barnabas.groups.classic.joining import JoiningMembers
@@ -23,6 +24,7 @@ from barnabas.server.coordinators.repeats import KnownRequests
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
 from barnabas.server.coordinators.tickets import FutureTicket, RequestTicket
 from barnabas.server.limits import SUBSCRIBED_BYTES
+from barnabas.server.refusals import allowance_of
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -51,19 +53,22 @@ class GroupCoordinator:
         self._joining = JoiningMembers()
         self._clearing = False
         """Whether deleted topics and groups are being cleared up after."""
+        members = allowance_of(broker, MEMBERS_BYTES, "members of groups", "groups list")
+        offsets = allowance_of(broker, OFFSETS_BYTES, "committed offsets", "groups list")
+
+        def make_shard(_: int) -> GroupShard:
+            shard = GroupShard(
+                self._settings, new_id, topics, configs, self.counters, self._given, self._joining
+            )
+            shard.state.weights.account.allowance = members
+            shard.state.offsets.account.allowance = offsets
+            return shard
+
         self.runtime: CoordinatorRuntime[GroupShard] = CoordinatorRuntime(
             broker,
             CONSUMER_OFFSETS,
             GROUP_RECORDS,
-            lambda _: GroupShard(
-                self._settings,
-                new_id,
-                topics,
-                configs,
-                self.counters,
-                self._given,
-                self._joining,
-            ),
+            make_shard,
             Settings(
                 partitions=lambda: partitions_wanted(broker, CONSUMER_OFFSETS),
                 codec=broker.config.get_int("offsets.topic.compression.codec"),

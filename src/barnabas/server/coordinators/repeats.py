@@ -272,8 +272,11 @@ class Commits(_Base):
         )
         answer = _answer(_committed(topic, index, ErrorCode.NONE), self._version)
         known = self._place(member, answer)
-        if known is not None:
-            place = KnownPlace(message.group_id, topic.name, topic.id, index)
+        if known is None:
+            return
+        shard = self._runtime.shard(known.number)
+        place = KnownPlace(message.group_id, topic.name, topic.id, index)
+        if shard is not None and shard.state.offsets.has_room_for(place.place):
             key = codec.encode(message, self._version)[: -self._tail]
             self._known.remember(self._table, key, _KnownCommit(known, topic, place))
 

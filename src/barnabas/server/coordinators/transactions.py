@@ -7,11 +7,13 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
+from barnabas.config.own import TRANSACTIONS_BYTES
 from barnabas.metadata.features import TRANSACTION_VERSION
 from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE, partitions_wanted
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
 from barnabas.server.coordinators.tickets import FutureTicket
 from barnabas.server.markers import Marker, write_markers
+from barnabas.server.refusals import allowance_of
 from barnabas.transactions.record_types import TRANSACTION_RECORDS
 from barnabas.transactions.settings import TransactionSettings
 from barnabas.transactions.shard import TransactionShard
@@ -50,11 +52,21 @@ class TransactionCoordinator:
         self.matching = asyncio.Lock()
         """Of the job that matches transactional ids with a client's expression."""
         settings = transaction_settings(broker.config)
+        allowance = allowance_of(
+            broker, TRANSACTIONS_BYTES, "transactional ids", "transactions list"
+        )
+
+        def make_shard(_: int) -> TransactionShard:
+            shard = TransactionShard(settings, self._new_producer_id, self._version)
+            shard.state.account.allowance = allowance
+            shard.state.may_mark = broker.producer_room.admit_transaction
+            return shard
+
         self.runtime: CoordinatorRuntime[TransactionShard] = CoordinatorRuntime(
             broker,
             TRANSACTION_STATE,
             TRANSACTION_RECORDS,
-            lambda _: TransactionShard(settings, self._new_producer_id, self._version),
+            make_shard,
             Settings(
                 partitions=lambda: partitions_wanted(broker, TRANSACTION_STATE),
                 codec=_NO_COMPRESSION,

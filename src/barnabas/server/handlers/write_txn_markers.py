@@ -47,7 +47,7 @@ async def handle(
         async for topic in slices.each(each.topics):
             async for index in slices.each(topic.partition_indexes):
                 places[topic.name, index] = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        errors = places if denied else await write_markers(broker, _marker(each), places)
+        errors = places if denied else await write_markers(broker, _marker(each), places, own=False)
         if errors:
             there = results.setdefault(each.producer_id, errors)
             if there is not errors:

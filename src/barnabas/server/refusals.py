@@ -1,0 +1,42 @@
+"""The log line that tells an operator which bound on kept state has been reached."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+from barnabas.coordinator.allowance import EXCESS_SHARE, Allowance
+
+if TYPE_CHECKING:
+    from barnabas.ports import Clock
+    from barnabas.server.broker import Broker
+
+log = logging.getLogger("barnabas.server")
+
+REPEAT_MS: Final = 60_000
+
+
+class Refusals:
+    """One warning a minute, however many requests are refused."""
+
+    def __init__(self, clock: Clock, text: str) -> None:
+        self._clock = clock
+        self._text = text
+        self._next_ms = clock.monotonic_ms()
+
+    def note(self) -> None:
+        """A request is refused."""
+        now_ms = self._clock.monotonic_ms()
+        if now_ms >= self._next_ms:
+            self._next_ms = now_ms + REPEAT_MS
+            log.warning("%s", self._text)
+
+
+def allowance_of(broker: Broker, setting: str, what: str, command: str) -> Allowance:
+    """The allowance that a setting gives to `what`; `command` shows who uses it."""
+    limit = broker.config.get_int(setting)
+    text = (
+        f"requests are refused: {what} have reached {setting}={limit}, or unusually large ones "
+        f"1/{EXCESS_SHARE} of it; look for the client with `barnabas {command}`, or raise the setting"
+    )
+    return Allowance(limit, Refusals(broker.clock, text).note)
