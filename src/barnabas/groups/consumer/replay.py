@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.groups.classic.group import ClassicGroup
 from barnabas.groups.consumer.group import ConsumerGroup, Resolved
 from barnabas.groups.consumer.member import LEFT, NOTHING, ConsumerMember
+from barnabas.groups.consumer.ready import TargetRecord
 from barnabas.groups.consumer.records import read_current, read_member, read_target
 from barnabas.groups.records.consumer_group_current_member_assignment_key import (
     ConsumerGroupCurrentMemberAssignmentKey,
@@ -101,7 +102,9 @@ def replay_ready(state: GroupsState, record: MemberOfGroup) -> None:
     if group is not None:
         before = group.subscribed_bytes
         record.replay(group)
-        state.weigh(group.group_id)
+        # Targets come by the hundred, and another record of their group always follows them.
+        if not isinstance(record, TargetRecord):
+            state.weigh(group.group_id)
         state.subscribed_bytes += group.subscribed_bytes - before
 
 
