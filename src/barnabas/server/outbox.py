@@ -98,10 +98,15 @@ class Outbox:
         """See whether the client has taken the last large answer, and give it room for more."""
         if self._out:
             return  # it has not even left
+        transport = self.transport
+        if self._unsent and transport is not None and not transport.get_write_buffer_size():
+            # A fast reader takes a hundred megabytes before `_recount` looks again.
+            self._blocked_tick = self._context.tick
+            self._settle(0)
         room, self.large = self.large * FETCH_GROWTH, 0
         if room <= self.room and self._spared > 1:
             self._spared -= 1
-        elif self.transport is not None and self.transport.unacknowledged():
+        elif transport is not None and transport.unacknowledged():
             self.room = FETCH_FIRST_BYTES
             self._spared = 0
         else:

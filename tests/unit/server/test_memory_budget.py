@@ -252,6 +252,22 @@ def answer(server: Server, size: int) -> None:
     server.settle()
 
 
+def test_answers_that_have_left_do_not_add_up_against_a_fast_reader(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """They did for `RECOUNT_MS`, until no Fetch of any client got records before its time was over."""
+    server = Server()
+    left = 0
+    monkeypatch.setattr(server.transport, "get_write_buffer_size", lambda: left)
+    for _ in range(12):
+        left = 16_475
+        answer(server, 3_000_000)
+        assert server.memory.unsent == 3_000_000
+        left = 0
+        server.connection.outbox.look()
+        assert server.memory.unsent == 0
+
+
 def test_who_takes_large_answers_gets_larger_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server()
     outbox = server.connection.outbox
