@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from barnabas.config import topics
@@ -46,6 +47,8 @@ PREPARE_AT_ONCE: Final = 16
 #: Such jobs, and those that rename deleted partitions, at the same time: the file system commits them
 #: together, and one thread of the executor is left to others.
 JOBS: Final = 3
+#: New partitions whose directories a start or a stop waits for: each takes about a millisecond.
+AWAITED: Final = 256
 
 
 class Hosting:
@@ -105,7 +108,8 @@ class Hosting:
             self.counters.forget(topic.name)
         for topic_id, change in delta.topics.changed.items():
             name = new.topics.by_id[topic_id].name
-            for index, partition in change.changed_partitions.items():
+            changed = change.changed_partitions if change.base.partitions else {}
+            for index, partition in changed.items():
                 hosted = self.partitions.opened(name, index)
                 if hosted is not None:
                     _lead(hosted, partition)
@@ -117,18 +121,16 @@ class Hosting:
         for topic_id, change in delta.changed.items():
             if made_when_used(change.base.name):
                 continue
+            name, before, node_id = change.base.name, change.base.partitions, self.config.node_id
             for index, partition in change.changed_partitions.items():
-                if (
-                    self.config.node_id in partition.replicas
-                    and index not in change.base.partitions
-                ):
-                    self._new[change.base.name, index] = topic_id
+                if node_id in partition.replicas and index not in before:
+                    self._new[name, index] = topic_id
         self._work()
 
     async def make_missing(self) -> None:
         """Make the replicas that are in no directory: a crash came between their creation and that
         of their files, or the directory they were in is used no more. Not while one is offline:
-        they may be there."""
+        they may be there. Very many are made while the node serves."""
         if self._manager.any_offline:
             return
         for topic in self._image.topics.by_id.values():
@@ -137,9 +139,23 @@ class Hosting:
             for index, partition in topic.partitions.items():
                 key = (topic.name, index)
                 if self.config.node_id in partition.replicas and key not in self._manager.homes:
-                    log.warning("%s-%s is in no log directory: it begins anew", *key)
                     self._new[key] = topic.id
+        for key in islice(self._new, AWAITED):
+            log.warning("%s-%s is in no log directory: it begins anew", *key)
+        more = len(self._new) - AWAITED
         self._work()
+        if more > 0:
+            log.warning("%s more partitions are in no log directory and begin anew", more)
+        else:
+            await self.settled()
+
+    async def stop(self) -> None:
+        """Finish the work on directories. Of very many new partitions most are left to the next
+        start, as after a crash: nothing was written to them."""
+        more = len(self._new) - AWAITED
+        if more > 0:
+            log.info("%s new, empty partitions get their directories at the next start", more)
+            self._new = dict(islice(self._new.items(), AWAITED))
         await self.settled()
 
     async def settled(self) -> None:

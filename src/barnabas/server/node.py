@@ -223,8 +223,8 @@ class Node:
         )
         await registration.report_offline(_ids_of(d for d in used if d.offline is not None))
         await hosting.make_missing()
-        await placements.report_all()
         manager.on_made = lambda keys: self._placed(placements, keys)
+        await placements.report_all()
         await registration.unfence()
         registration.follow(self._broker.spawn)
         listeners.serve()
@@ -439,7 +439,7 @@ class Node:
         if self._metadata is not None and self._started(self._metadata):
             await self._metadata.stop()
         if self._maintenance is not None and self._directories is not None:
-            await self._hosting.settled()
+            await self._hosting.stop()
             await self._close_logs(self._maintenance)
             self._directories.unlock()
         if self._monitor is not None:
