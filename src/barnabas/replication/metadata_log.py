@@ -19,22 +19,20 @@ from barnabas.log.files import FilePool
 from barnabas.log.settle import Settling, settle_together
 from barnabas.log.writer import LogWriter
 from barnabas.metadata.bootstrap import activation_records, bootstrap_records
-from barnabas.metadata.controller.decision import MAX_RECORDS_PER_BATCH, Decision
+from barnabas.metadata.controller.decision import MAX_RECORDS_PER_BATCH, Deciding, Decision
 from barnabas.metadata.delta import MetadataDelta
-from barnabas.metadata.features import METADATA_VERSION, MV_LATEST
-from barnabas.metadata.framing import decode_record, encode_records
 from barnabas.metadata.image import MetadataImage, Provenance
-from barnabas.metadata.record_types import FeatureLevelRecord
 from barnabas.metadata.snapshot import BATCH_LIMIT
+from barnabas.metadata.steps import Pace, Steps, finish, paced
 from barnabas.ports import Clock, Executor, Random
 from barnabas.raft.effects import BecameLeader, LeaderChanged, Send
 from barnabas.raft.events import LogDurable, ResignAsked, Started
 from barnabas.raft.node import QuorumNode, QuorumSettings
 from barnabas.raft.types import NO_NODE, ReplicaKey, Voter, VoterSet
 from barnabas.records.batch import read_header
-from barnabas.records.builder import build_batch
 from barnabas.records.control import ControlType, build_control
 from barnabas.replication.membership import Membership
+from barnabas.replication.metadata_batch import prepare_batch
 from barnabas.replication.metadata_files import write_quorum_state
 from barnabas.replication.metadata_load import LoadedLog, load_metadata
 from barnabas.replication.metadata_reads import MetadataReads, QuorumLogView
@@ -53,8 +51,6 @@ Publisher = Callable[[MetadataImage, MetadataImage, MetadataDelta], None]
 
 SEGMENT_BYTES = 1 << 30
 SEGMENT_MS = 604_800_000
-BATCH_OVERHEAD = 64
-RECORD_OVERHEAD = 24
 
 
 class MetadataLogSettings(NamedTuple):
@@ -163,6 +159,7 @@ class MetadataLog:
         self._activated: asyncio.Future[None] | None = None
         self._stopping = False
         self._opened = False
+        self._deciding = asyncio.Lock()
 
     # State
 
@@ -267,54 +264,58 @@ class MetadataLog:
 
     # Commands
 
-    async def submit(self, decide: Callable[[MetadataImage], Decision[T]]) -> T:
+    async def submit(
+        self, decide: Callable[[MetadataImage], Deciding[T]], pace: Pace | None = None
+    ) -> T:
         """Decide on everything appended so far, append, and reply when that is committed and
-        published.
+        published. A large change is worked out at `pace`; later decisions wait meanwhile.
 
         A decision without records waits only for what it was decided on. Raises what `decide`
         raises (KafkaError), KafkaError NOT_CONTROLLER, POLICY_VIOLATION for a batch over 8 MiB,
         StorageError when the directory fails before the commit.
         """
-        self._check_leading()
-        decision = decide(self._pending_image)
-        records = decision.records
-        step = len(records) if decision.atomic else MAX_RECORDS_PER_BATCH
-        if decision.control:
-            self._append_control(decision.control)
-        for start in range(0, len(records), step or 1):
-            self._append(records[start : start + step])
+        async with self._deciding:
+            response = await paced(self._decide(decide), pace)
         if self._waiting:
             # Without records, too: what it was decided on is not committed yet, and who is told
             # must not see it undone. Shielded: others may wait for the same batch.
             await asyncio.shield(self._waiting[-1].wait())
+        return response
+
+    def _decide(self, decide: Callable[[MetadataImage], Deciding[T]]) -> Steps[T]:
+        self._check_leading()
+        epoch = self.leader_epoch
+        made = decide(self._pending_image)
+        decision = made if isinstance(made, Decision) else (yield from made)
+        records = decision.records
+        step = len(records) if decision.atomic else MAX_RECORDS_PER_BATCH
+        self._check_leading(epoch)
+        if decision.control:
+            self._append_control(decision.control)
+        for start in range(0, len(records), step or 1):
+            prepared = yield from self._prepare(records[start : start + step])
+            self._check_leading(epoch)
+            self._append_batch(*prepared)
         return decision.response
 
-    def _check_leading(self) -> None:
+    def _check_leading(self, epoch: int | None = None) -> None:
         if self._error is not None:
             raise StorageError(f"the metadata log failed: {self._error}")
-        if self._stopping or self._leader_id != self.settings.quorum.own.id:
+        deposed = epoch is not None and epoch != self.leader_epoch
+        if self._stopping or deposed or self._leader_id != self.settings.quorum.own.id:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
 
-    def _append(self, records: Sequence[Message]) -> None:
-        version = self._pending_image.features.metadata_version
-        values = encode_records(records, _first_level(records) if version is None else version)
-        if sum(map(len, values)) + RECORD_OVERHEAD * len(values) + BATCH_OVERHEAD > BATCH_LIMIT:
-            raise KafkaError(
-                ErrorCode.POLICY_VIOLATION, "The change is larger than a metadata batch may be."
-            )
-        now = self._clock.wall_ms()
-        offset = self._log.end_offset
-        # What is applied is what was encoded, so that memory cannot differ from a replay.
-        replayed = self._transaction.feed(map(decode_record, values), offset)
-        delta = MetadataDelta(self._pending_image)
-        delta.replay_all(replayed)
-        image = delta.apply(Provenance(offset + len(values) - 1, self.leader_epoch, now))
-        batch = build_batch(
-            [(None, value, now, ()) for value in values],
-            base_offset=offset,
-            leader_epoch=self.leader_epoch,
+    def _prepare(
+        self, records: Sequence[Message]
+    ) -> Steps[tuple[bytearray, MetadataImage, MetadataDelta]]:
+        return prepare_batch(
+            records,
+            self._pending_image,
+            self._transaction,
+            offset=self._log.end_offset,
+            epoch=self.leader_epoch,
+            now_ms=self._clock.wall_ms(),
         )
-        self._append_batch(batch, image, delta)
 
     def _append_control(self, messages: ControlMessages) -> None:
         now, offset = self._clock.wall_ms(), self._log.end_offset
@@ -363,7 +364,7 @@ class MetadataLog:
             open_transaction=self._transaction.open,
         )
         for records in batches:
-            self._append(records)
+            self._append_batch(*finish(self._prepare(records)))
 
     def leader_changed(self, effect: LeaderChanged) -> None:
         """Another leader, or none known."""
@@ -487,10 +488,3 @@ class MetadataLog:
             if future is not None and not future.done():
                 future.set_exception(failure)
                 future.exception()  # who waited may be gone: then nobody has to hear it
-
-
-def _first_level(records: Sequence[Message]) -> int:
-    for record in records:
-        if isinstance(record, FeatureLevelRecord) and record.name == METADATA_VERSION:
-            return record.feature_level
-    return MV_LATEST

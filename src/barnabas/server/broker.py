@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from barnabas.config.broker import BrokerConfig
-from barnabas.metadata.controller.decision import ControllerSettings, Decision
+from barnabas.metadata.controller.decision import ControllerSettings, Deciding
 from barnabas.metadata.controller.producer_ids import allocate_producer_ids
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.partition import Partition
@@ -121,6 +121,8 @@ class Broker:
         self.large_answers = LargeAnswers(self)
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
+        #: Held by the one large change of metadata at a time: a small one waits for no more than it.
+        self.large_change = asyncio.Lock()
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 
@@ -173,12 +175,12 @@ class Broker:
 
     # -- metadata --------------------------------------------------------------------------------
 
-    async def submit(self, decide: Callable[[MetadataImage], Decision[T]]) -> T:
+    async def submit(self, decide: Callable[[MetadataImage], Deciding[T]]) -> T:
         """Let the active controller decide; returns its reply once the records are committed.
 
         Raises `KafkaError`.
         """
-        return await self.metadata.submit(decide)
+        return await self.metadata.submit(decide, self.slices.run)
 
     def nodes(self, client: Connection, *, include_fenced: bool = False) -> list[NodeAddress]:
         """Brokers that clients of a listener can reach.

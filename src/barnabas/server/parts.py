@@ -8,16 +8,18 @@ a large request done, whose answer nobody has seen.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, MutableMapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from barnabas.metadata.controller.decision import (
     MAX_RECORDS_PER_USER_OPERATION,
-    Decision,
+    Deciding,
     check_record_total,
 )
 from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.steps import Steps, paced
 from barnabas.server.slices import pieces
 from barnabas.server.wide import table
 from barnabas.wire.errors import KafkaError
@@ -50,13 +52,13 @@ def parts_of(items: Sequence[Item], weigh: Callable[[Item], int]) -> Iterator[Se
 async def decide_in_parts(
     broker: Broker,
     items: Sequence[Item],
-    decide: Callable[[Sequence[Item], MetadataImage], Decision[Answer]],
+    decide: Callable[[Sequence[Item], MetadataImage], Deciding[Answer]],
     *,
     name: Callable[[Item], object],
     given: Callable[[Item], object] | None = None,
     weigh: Callable[[Item], int],
     refuse: Callable[[Sequence[Item], KafkaError], Answer],
-    count: Callable[[Sequence[Item], MetadataImage], int],
+    count: Callable[[Sequence[Item], MetadataImage], int | Steps[int]],
 ) -> list[Answer]:
     """Have the controller decide on `items`; an answer for each part, in order.
 
@@ -67,20 +69,28 @@ async def decide_in_parts(
     is `given` (else: named) several times, so that two of those are enough.
     """
     parts, weight = await _cut(broker, items, name, given or name, weigh)
+
+    async def answer(part: Sequence[Item]) -> Answer:
+        async with turn(part):
+            return await _decide(broker, part, decide, refuse)
+
+    def turn(part: Sequence[Item]) -> AbstractAsyncContextManager[None]:
+        large = len(part) == 1 and weigh(part[0]) > PART_RECORDS
+        return broker.large_change if large else nullcontext()
+
     if len(parts) == 1:
-        return [await _decide(broker, parts[0], decide, refuse)]
+        return [await answer(parts[0])]
     if weight > MAX_RECORDS_PER_USER_OPERATION:
         total = 0
         async for part in broker.slices.each(parts, at_once=1):
             try:
-                total += count(part, broker.image)
+                async with turn(part):
+                    more = count(part, broker.image)
+                    total += more if isinstance(more, int) else await paced(more, broker.slices.run)
                 check_record_total(total)
             except KafkaError as error:
                 return await refuse_in_parts(broker, items, refuse, error)
-    return [
-        await _decide(broker, part, decide, refuse)
-        async for part in broker.slices.each(parts, at_once=1)
-    ]
+    return [await answer(part) async for part in broker.slices.each(parts, at_once=1)]
 
 
 async def refuse_in_parts(
@@ -137,7 +147,7 @@ async def _cut(
 async def _decide(
     broker: Broker,
     part: Sequence[Item],
-    decide: Callable[[Sequence[Item], MetadataImage], Decision[Answer]],
+    decide: Callable[[Sequence[Item], MetadataImage], Deciding[Answer]],
     refuse: Callable[[Sequence[Item], KafkaError], Answer],
 ) -> Answer:
     try:

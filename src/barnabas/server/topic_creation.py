@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from barnabas.metadata.controller.decision import Charge, Decision, check_new_partitions
-from barnabas.metadata.controller.topics import create_topics, partitions_asked
+from barnabas.metadata.controller.decision import Charge, Deciding, check_new_partitions
+from barnabas.metadata.controller.topics import create_topics_in_steps, partitions_asked
 from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.steps import Steps
 from barnabas.server.parts import decide_in_parts, refuse_in_parts
 from barnabas.server.slices import taken
 from barnabas.wire.errors import KafkaError
@@ -29,12 +30,13 @@ async def create(
 
     def decide(
         topics: Sequence[CreatableTopic], image: MetadataImage
-    ) -> Decision[CreateTopicsResponse]:
+    ) -> Deciding[CreateTopicsResponse]:
         part = CreateTopicsRequest(list(topics), message.timeout_ms, message.validate_only)
-        return create_topics(image, settings, part, forwarded=forwarded, charge=charge)
+        return create_topics_in_steps(image, settings, part, forwarded=forwarded, charge=charge)
 
-    def count(topics: Sequence[CreatableTopic], image: MetadataImage) -> int:
-        return len(create_topics(image, settings, CreateTopicsRequest(list(topics))).records)
+    def count(topics: Sequence[CreatableTopic], image: MetadataImage) -> Steps[int]:
+        part = CreateTopicsRequest(list(topics))
+        return len((yield from create_topics_in_steps(image, settings, part)).records)
 
     asked = await broker.slices.map(lambda topic: partitions_asked(topic, settings), message.topics)
     try:

@@ -216,7 +216,7 @@ def brokers(racks: str, fenced: str = "") -> list[UsableBroker]:
 
 
 def test_three_racks_are_striped() -> None:
-    found = place(brokers("aabbcc"), 3, 3, lambda _: 0)
+    found = list(place(brokers("aabbcc"), 3, 3, lambda _: 0))
     assert found == [[0, 2, 4], [3, 5, 1], [4, 0, 2]]
 
 
@@ -263,7 +263,7 @@ def test_placements_are_sound_and_spread(
         with pytest.raises(KafkaError):
             place(usable, partitions, factor, Random(seed).randrange)
         return
-    found = place(usable, partitions, factor, Random(seed).randrange)
+    found = list(place(usable, partitions, factor, Random(seed).randrange))
     assert len(found) == partitions
     for replicas in found:
         assert len(set(replicas)) == len(replicas) == factor

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from barnabas.metadata.controller.decision import ControllerSettings
 from barnabas.metadata.controller.placement import default_directory, place, usable_brokers
 from barnabas.metadata.image import ClusterImage, MetadataImage, Partition
 from barnabas.metadata.image.partition import RECOVERED
 from barnabas.metadata.record_types import PartitionRecord
+from barnabas.metadata.steps import Steps, collect
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 
@@ -66,10 +67,9 @@ def check_replicas(cluster: ClusterImage, number: int, replicas: Sequence[int]) 
 
 def placed_partitions(
     image: MetadataImage, settings: ControllerSettings, count: int, replication_factor: int
-) -> list[Partition]:
+) -> Iterator[Partition]:
     """`count` partitions on usable brokers. Raises KafkaError INVALID_REPLICATION_FACTOR."""
     brokers = usable_brokers(image.cluster)
-    partitions = []
     for replicas in place(brokers, count, replication_factor, settings.random_below):
         partition = new_partition(image.cluster, replicas)
         if partition is None:
@@ -77,17 +77,16 @@ def placed_partitions(
                 ErrorCode.INVALID_REPLICATION_FACTOR,
                 "All brokers are currently fenced or in controlled shutdown.",
             )
-        partitions.append(partition)
-    return partitions
+        yield partition
 
 
 def partition_records(
     image: MetadataImage, topic_id: bytes, first: int, partitions: Sequence[Partition]
-) -> list[PartitionRecord]:
+) -> Steps[list[PartitionRecord]]:
     """Records of new partitions, numbered from `first`."""
     version = image.features.version
     elr = image.features.elr_enabled
-    return [p.record(topic_id, n, version, elr) for n, p in enumerate(partitions, first)]
+    return collect(p.record(topic_id, n, version, elr) for n, p in enumerate(partitions, first))
 
 
 def _invalid_assignment(why: str) -> KafkaError:

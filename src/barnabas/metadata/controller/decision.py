@@ -7,6 +7,7 @@ from typing import Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, TOPIC
+from barnabas.metadata.steps import Steps
 from barnabas.records.control import ControlType
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
@@ -38,6 +39,9 @@ class Decision(NamedTuple, Generic[T_co]):
     atomic: bool = True
     control: Sequence[tuple[ControlType, Message]] = ()
 
+
+Deciding: TypeAlias = Decision[T_co] | Steps[Decision[T_co]]
+"""A decision, or the steps to one that may take long."""
 
 Charge: TypeAlias = Callable[[int], None]
 """Counts partitions that are created or deleted against the client's quota. Raises KafkaError

@@ -14,6 +14,7 @@ from barnabas.metadata.controller.partition_change import Election
 from barnabas.metadata.image import MetadataImage, Partition, Topic
 from barnabas.metadata.image.partition import NO_LEADER
 from barnabas.metadata.record_types import PartitionChangeRecord
+from barnabas.metadata.steps import Steps, collect, finish
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.elect_leaders_request import ElectLeadersRequest
 from barnabas.wire.messages.elect_leaders_response import (
@@ -33,6 +34,13 @@ class ElectionType(IntEnum):
 def elect_leaders(
     image: MetadataImage, settings: ControllerSettings, request: ElectLeadersRequest
 ) -> Decision[ElectLeadersResponse]:
+    """`elect_leaders_in_steps` without a pause."""
+    return finish(elect_leaders_in_steps(image, settings, request))
+
+
+def elect_leaders_in_steps(
+    image: MetadataImage, settings: ControllerSettings, request: ElectLeadersRequest
+) -> Steps[Decision[ElectLeadersResponse]]:
     """Elect leaders of the partitions asked for, or of all (null); each succeeds for itself.
 
     Of all, those whose leader is already the wanted one are not listed. Raises KafkaError:
@@ -52,9 +60,12 @@ def elect_leaders(
     elections = _Elections(image, settings, kind)
     if wanted is None:
         for name, topic in image.topics.by_name.items():
-            results = [elections.hold(topic, n, p) for n, p in topic.partitions.items()]
+            results = yield from collect(
+                elections.hold(topic, n, p) for n, p in topic.partitions.items()
+            )
             changed = [r for r in results if r.error_code != ErrorCode.ELECTION_NOT_NEEDED]
             response.replica_election_results.append(ReplicaElectionResult(name, changed))
+            yield
     else:
         for each in wanted:
             results = [elections.hold_named(each.topic, n) for n in each.partitions]

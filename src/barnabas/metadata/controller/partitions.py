@@ -19,6 +19,7 @@ from barnabas.metadata.controller.decision import (
 )
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.record_types import PartitionRecord
+from barnabas.metadata.steps import Steps, collect, finish
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.create_partitions_request import (
@@ -38,6 +39,17 @@ def create_partitions(
     *,
     charge: Charge = free,
 ) -> Decision[CreatePartitionsResponse]:
+    """`create_partitions_in_steps` without a pause."""
+    return finish(create_partitions_in_steps(image, settings, request, charge=charge))
+
+
+def create_partitions_in_steps(
+    image: MetadataImage,
+    settings: ControllerSettings,
+    request: CreatePartitionsRequest,
+    *,
+    charge: Charge = free,
+) -> Steps[Decision[CreatePartitionsResponse]]:
     """Add partitions to topics; each topic succeeds or fails for itself, all in one batch.
 
     Raises KafkaError POLICY_VIOLATION when the request is too large as a whole.
@@ -51,7 +63,7 @@ def create_partitions(
             continue
         error = KafkaError(ErrorCode.NONE)
         try:
-            added = _add(image, settings, topic, charge)
+            added = yield from _add(image, settings, topic, charge)
             records += added
         except KafkaError as refused:
             error = refused.with_traceback(None)  # else it holds this frame
@@ -66,7 +78,7 @@ def _add(
     settings: ControllerSettings,
     request: CreatePartitionsTopic,
     charge: Charge,
-) -> list[PartitionRecord]:
+) -> Steps[list[PartitionRecord]]:
     topic = image.topics.by_name.get(request.name)
     if topic is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -93,11 +105,12 @@ def _add(
     if request.assignments is None:
         partitions = placed_partitions(image, settings, added, replication_factor)
     else:
-        partitions = [
+        partitions = (
             manual_partition(image.cluster, number, assignment.broker_ids, replication_factor)
             for number, assignment in enumerate(request.assignments, present)
-        ]
-    return partition_records(image, topic.id, present, partitions)
+        )
+    made = yield from collect(partitions)
+    return (yield from partition_records(image, topic.id, present, made))
 
 
 def _result(name: str, error: KafkaError) -> CreatePartitionsTopicResult:

@@ -7,7 +7,7 @@ never fenced; brokers without a rack form one rack.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
 from barnabas.metadata.image import BrokerRegistration, ClusterImage
@@ -50,7 +50,7 @@ def place(
     partitions: int,
     replication_factor: int,
     random_below: RandomBelow,
-) -> list[list[int]]:
+) -> Iterator[list[int]]:
     """Replicas of `partitions` new partitions, the preferred leader first.
 
     Raises KafkaError INVALID_REPLICATION_FACTOR when that many replicas cannot be placed.
@@ -65,7 +65,7 @@ def place(
             f"the replication factor {replication_factor} is larger than the number of usable "
             f"brokers, {racks.broker_count}"
         )
-    return [racks.next_replicas(replication_factor) for _ in range(partitions)]
+    return (racks.next_replicas(replication_factor) for _ in range(partitions))
 
 
 def _refused(why: str) -> KafkaError:

@@ -26,6 +26,7 @@ from barnabas.metadata.controller.topic_names import (
 from barnabas.metadata.image import MetadataImage, Partition
 from barnabas.metadata.image.configs import BROKER, TOPIC
 from barnabas.metadata.record_types import TopicRecord
+from barnabas.metadata.steps import STEP, Steps, collect, finish
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -44,6 +45,20 @@ def create_topics(
     forwarded: bool = True,
     charge: Charge = free,
 ) -> Decision[CreateTopicsResponse]:
+    """`create_topics_in_steps` without a pause."""
+    return finish(
+        create_topics_in_steps(image, settings, request, forwarded=forwarded, charge=charge)
+    )
+
+
+def create_topics_in_steps(
+    image: MetadataImage,
+    settings: ControllerSettings,
+    request: CreateTopicsRequest,
+    *,
+    forwarded: bool = True,
+    charge: Charge = free,
+) -> Steps[Decision[CreateTopicsResponse]]:
     """Create topics; each succeeds or fails for itself, all that succeed in one batch.
 
     The reply lists effective configs; hide them (TOPIC_AUTHORIZATION_FAILED in
@@ -57,7 +72,7 @@ def create_topics(
     results: list[CreatableTopicResult] = []
     for topic in unique:
         try:
-            result, created = _create(image, settings, topic, forwarded, charge)
+            result, created = yield from _create(image, settings, topic, forwarded, charge)
         except KafkaError as error:
             result = _failed(topic.name, error)
         else:
@@ -88,7 +103,7 @@ def _create(
     topic: CreatableTopic,
     forwarded: bool,
     charge: Charge,
-) -> tuple[CreatableTopicResult, list[Message]]:
+) -> Steps[tuple[CreatableTopicResult, list[Message]]]:
     check_topic_name(topic.name)
     if topic.name in image.topics.by_name:
         raise KafkaError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{topic.name}' already exists.")
@@ -98,14 +113,14 @@ def _create(
     config_records = editor.incremental(
         [ConfigChange(name, Operation.SET, value) for name, value in configs.items()]
     )
-    partitions = _partitions(image, settings, topic)
+    partitions = yield from _partitions(image, settings, topic)
     charge(len(partitions))
     topic_id = settings.new_uuid()
     # Kafka's order: the topic, its configs, its partitions.
     records: list[Message] = [
         TopicRecord(name=topic.name, topic_id=topic_id),
         *config_records,
-        *partition_records(image, topic_id, 0, partitions),
+        *(yield from partition_records(image, topic_id, 0, partitions)),
     ]
     result = CreatableTopicResult(
         name=topic.name,
@@ -137,9 +152,9 @@ def _effective_configs(
 
 def _partitions(
     image: MetadataImage, settings: ControllerSettings, topic: CreatableTopic
-) -> list[Partition]:
+) -> Steps[list[Partition]]:
     if topic.assignments:
-        return _assigned(image, topic)
+        return (yield from _assigned(image, topic))
     if topic.replication_factor < -1 or topic.replication_factor == 0:
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -155,14 +170,14 @@ def _partitions(
     if factor == -1:
         factor = settings.default_replication_factor
     try:
-        return placed_partitions(image, settings, count, factor)
+        return (yield from collect(placed_partitions(image, settings, count, factor)))
     except KafkaError as error:
         raise KafkaError(
             error.code, f"Unable to replicate the partition {factor} time(s): {error.message}"
         ) from None
 
 
-def _assigned(image: MetadataImage, topic: CreatableTopic) -> list[Partition]:
+def _assigned(image: MetadataImage, topic: CreatableTopic) -> Steps[list[Partition]]:
     if topic.replication_factor != -1 or topic.num_partitions != -1:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
@@ -180,6 +195,8 @@ def _assigned(image: MetadataImage, topic: CreatableTopic) -> list[Partition]:
             )
         partitions[number] = manual_partition(image.cluster, number, assignment.broker_ids, factor)
         factor = len(assignment.broker_ids)
+        if not len(partitions) % STEP:
+            yield
     if sorted(partitions) != list(range(len(partitions))):
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from barnabas.metadata.controller.decision import Charge, Decision
-from barnabas.metadata.controller.partitions import create_partitions
+from barnabas.metadata.controller.decision import Charge, Deciding
+from barnabas.metadata.controller.partitions import create_partitions_in_steps
 from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.steps import Steps
 from barnabas.security.operations import Operation
 from barnabas.server.parts import decide_in_parts
 from barnabas.server.slices import taken
@@ -59,14 +60,13 @@ async def _create(
 
     def decide(
         topics: Sequence[CreatePartitionsTopic], image: MetadataImage
-    ) -> Decision[CreatePartitionsResponse]:
+    ) -> Deciding[CreatePartitionsResponse]:
         part = CreatePartitionsRequest(list(topics), message.timeout_ms, message.validate_only)
-        return create_partitions(image, settings, part, charge=charge)
+        return create_partitions_in_steps(image, settings, part, charge=charge)
 
-    def count(topics: Sequence[CreatePartitionsTopic], image: MetadataImage) -> int:
-        return len(
-            create_partitions(image, settings, CreatePartitionsRequest(list(topics))).records
-        )
+    def count(topics: Sequence[CreatePartitionsTopic], image: MetadataImage) -> Steps[int]:
+        part = CreatePartitionsRequest(list(topics))
+        return len((yield from create_partitions_in_steps(image, settings, part)).records)
 
     def weigh(asked: CreatePartitionsTopic) -> int:
         topic = broker.image.topics.by_name.get(asked.name)

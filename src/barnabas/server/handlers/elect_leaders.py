@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
 from barnabas.metadata.controller.decision import Decision
-from barnabas.metadata.controller.elections import elect_leaders
+from barnabas.metadata.controller.elections import elect_leaders, elect_leaders_in_steps
 from barnabas.metadata.image import MetadataImage
 from barnabas.security.operations import Operation
 from barnabas.server.parts import decide_in_parts
@@ -41,7 +41,9 @@ async def handle(
         return _refused(request, message, denied)
     if not message.topic_partitions:
         try:
-            return await broker.submit(lambda image: elect_leaders(image, broker.settings, message))
+            return await broker.submit(
+                lambda image: elect_leaders_in_steps(image, broker.settings, message)
+            )
         except KafkaError as error:
             return _refused(request, message, error)
 
