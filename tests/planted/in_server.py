@@ -258,8 +258,8 @@ BUGS = (
         "parts without a sum",
         "A request that is decided in parts may write any number of records.",
         "server/parts.py",
-        "total += count(part, broker.image)",
-        "total = count(part, broker.image)",
+        "total += more if",
+        "total = more if",
         (
             "tests/unit/server/test_parts.py"
             "::test_what_needs_too_many_records_is_refused_before_a_part_is_written",

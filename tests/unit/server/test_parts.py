@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
+from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION, Decision
 from barnabas.replication.metadata_log import MetadataLog
 from barnabas.server import auto_creation
 from barnabas.server.parts import PART_RECORDS, parts_of
@@ -64,13 +64,14 @@ def records(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     counts: list[int] = []
     submit = MetadataLog.submit
 
-    async def counted(log: MetadataLog, decide: Callable[..., Any]) -> Any:
+    async def counted(log: MetadataLog, decide: Callable[..., Any], pace: Any = None) -> Any:
         def noted(image: Any) -> Any:
-            decision = decide(image)
+            made = decide(image)
+            decision = made if isinstance(made, Decision) else (yield from made)
             counts.append(len(decision.records))
             return decision
 
-        return await submit(log, noted)
+        return await submit(log, noted, pace)
 
     monkeypatch.setattr(MetadataLog, "submit", counted)
     return counts
