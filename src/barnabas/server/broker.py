@@ -23,7 +23,7 @@ from barnabas.server.fetch_sessions import FetchSessionCache
 from barnabas.server.foreground import Foreground
 from barnabas.server.hosted_partition import HostedPartition
 from barnabas.server.hosting import Hosting
-from barnabas.server.large_answers import LargeAnswers
+from barnabas.server.large_answers import GATE_OF, GATES, LargeAnswers
 from barnabas.server.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.memory_budget import MemoryBudget
 from barnabas.server.meter import Metered
@@ -118,7 +118,7 @@ class Broker:
         metadata.on_progress(self._metadata_progress)
         self._random_bytes = ports.random.bytes
         self.slices = Slices(ports.clock, foreground, ports.machine.make_much)
-        self.large_answers = LargeAnswers(self)
+        self._gates = [LargeAnswers(self) for _ in range(GATES)]
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
@@ -135,6 +135,10 @@ class Broker:
     def image(self) -> MetadataImage:
         """The committed metadata."""
         return self.metadata.image
+
+    def gate(self, request: Request) -> LargeAnswers:
+        """Where the answer to a request waits for its turn, if it is large."""
+        return self._gates[GATE_OF.get(request.api_key, 0)]
 
     # -- tasks -----------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.ports import Buffer, Span
-from barnabas.server.handlers import CROWDED, DECODED, RAW, REPEATED
+from barnabas.server.handlers import CROWDED, DECODED, GATED, RAW, REPEATED
 from barnabas.server.meter import Longest, Metered
 from barnabas.server.request import Payload, Request
 from barnabas.server.slices import LARGE_BYTES
@@ -96,6 +96,10 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
                 entry.handle = _repeated_entry(broker, api, request.api_version, entry.handle)
             elif api.key in CROWDED:
                 entry.handle = _crowded_entry(broker, entry.handle)
+            elif api.key in GATED:
+                from barnabas.server.questions import gated_entry
+
+                entry.handle = gated_entry(broker, _load(DECODED[api.key]), entry.handle)
         return entry.handle(request)
 
     entry = Entry(first, flexible, broker.recorder.of(api.key))
@@ -155,7 +159,7 @@ async def _write_rest(
 ) -> None:
     pieces: list[Buffer | Span] = []
     await broker.slices.run(_cut(writing, out, pieces))
-    request.respond(broker.large_answers.made(request, [*pieces, out]))
+    request.respond(broker.gate(request).made(request, [*pieces, out]))
 
 
 def _cut(
@@ -270,7 +274,7 @@ async def _large(
         await _answer(broker, request, pending, flexible, held)
         await broker.slices.free(held)
     finally:
-        broker.large_answers.end(request)
+        broker.gate(request).end(request)
 
 
 async def _carry_out(
@@ -292,7 +296,7 @@ async def _answer_later(
         if held:
             await broker.slices.free(held)
     finally:
-        broker.large_answers.end(request)
+        broker.gate(request).end(request)
 
 
 async def _answer(
@@ -323,7 +327,7 @@ async def send(
     out = response_header(request, flexible)
     writing = _write(response, request.api_version, out)
     if writing is None:
-        request.respond(out)
+        request.respond([out] if len(out) > PIECE_BYTES else out)  # a list counts as unsent
     else:
         if held is not None:
             await broker.slices.hold(response, held)

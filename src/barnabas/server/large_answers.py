@@ -31,6 +31,13 @@ KEPT_MS: Final = 5_000
 KEPT_BYTES: Final = 4 << 20
 #: Addresses that are remembered.
 SERVED: Final = 1_000
+#: What clients need for their work does not wait behind what administrators ask (gate 0); nor does
+#: Metadata wait behind offsets, which may need the disk. By API key.
+GATE_OF: Final = {3: 1, 2: 2, 9: 2, 10: 2, 23: 2}
+GATES: Final = 3
+#: Frames that wait at one gate, but for those that are less than a connection may cost.
+WAITING_BYTES: Final = 8 << 20
+UNCOUNTED_BYTES: Final = 16 << 10
 
 
 class Body:
@@ -68,7 +75,7 @@ class Asked(NamedTuple):
 
 
 class LargeAnswers:
-    """Whose turn it is, of one node."""
+    """Whose turn it is, at one gate of a node."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
@@ -97,20 +104,33 @@ class LargeAnswers:
             self._broker.allowed.viewer(request),
         )
 
+    @property
+    def busy(self) -> bool:
+        """Whether a large answer would have to wait."""
+        return self._making is not None or bool(self._waiting) or self._broker.memory.answers_wait
+
+    def claim(self, request: Request) -> bool:
+        """As `begin`, if that needs no wait; whether it is the request's turn."""
+        if not self.busy:
+            self._choose([self._asked(request, None)])
+        return self._is_making(request)
+
     async def begin(self, request: Request, question: Hashable) -> bool:
         """Wait until an answer may be made; `end` must follow. False: there is nothing to do, since the
         client is gone or has got what somebody else was given."""
-        broker = self._broker
-        offset, now_ms = broker.image.provenance.offset, broker.clock.monotonic_ms()
-        granted = asyncio.get_running_loop().create_future()
-        asked = Asked(request, question, offset, now_ms, granted)
+        if self._is_making(request):
+            return True
+        asked = self._asked(request, question)
         body = self._kept.pop(question, None)
         if body is not None and _serves(body, asked):
             self._kept[question] = body
             request.respond(Common(request, body))
             return False
         self._waiting.append(asked)
-        self._go_on()
+        if request.size > UNCOUNTED_BYTES:
+            self._make_room()
+        if self._making is None or not self._looks:
+            self._go_on()
         return await asked.granted
 
     def made(self, request: Request, pieces: list[Buffer | Span]) -> Payload:
@@ -131,9 +151,32 @@ class LargeAnswers:
 
     def end(self, request: Request) -> None:
         """The elements of the answer are gone, if it was a large one."""
-        if self._making is not None and self._making.request is request:
+        if self._is_making(request):
             self._making = None
             self._go_on()
+
+    def _is_making(self, request: Request) -> bool:
+        return self._making is not None and self._making.request is request
+
+    def _asked(self, request: Request, question: Hashable) -> Asked:
+        offset, now_ms = self._broker.image.provenance.offset, self._broker.clock.monotonic_ms()
+        return Asked(request, question, offset, now_ms, asyncio.get_running_loop().create_future())
+
+    def _make_room(self) -> None:
+        """While frames that wait take too much, close the newest of the address that has most."""
+        sizes: Counter[str] = Counter()
+        waiting: dict[str, list[Asked]] = {}
+        for each in self._waiting:
+            if each.request.size > UNCOUNTED_BYTES and not each.granted.done():
+                address = each.request.connection.peer[0]
+                sizes[address] += each.request.size
+                waiting.setdefault(address, []).append(each)
+        while sizes.total() > WAITING_BYTES + UNCOUNTED_BYTES:
+            address = max(sizes, key=sizes.__getitem__)
+            last = waiting[address].pop()
+            sizes[address] -= last.request.size
+            last.granted.set_result(False)
+            last.request.close("too many large requests wait: send fewer at once, or smaller ones")
 
     def _keep(self, body: Body) -> None:
         self._kept.pop(body.question, None)

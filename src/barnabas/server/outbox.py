@@ -94,6 +94,11 @@ class Outbox:
             out.append(_SIZE.pack(len(payload)))
             out.append(payload)
 
+    @property
+    def has_no_room(self) -> bool:
+        """Whether clients that do not read hold all the memory that answers may have."""
+        return self._memory.answers_full
+
     def look(self) -> None:
         """See whether the client has taken the last large answer, and give it room for more."""
         if self._out:

@@ -6,6 +6,7 @@ slice for each turn that it needs, however many clients take part.
 
 from __future__ import annotations
 
+from asyncio import current_task
 from collections.abc import (
     AsyncIterator,
     Callable,
@@ -16,7 +17,9 @@ from collections.abc import (
     Iterator,
     MutableMapping,
     Sequence,
+    Sized,
 )
+from contextlib import contextmanager
 from heapq import merge
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
@@ -75,6 +78,23 @@ class Slices:
         self._makes_much = False
         self._given = 0
         """How many turns there had been when `_calm` looked last."""
+        self._watchers: dict[object, Callable[[int], None]] = {}
+        """By task."""
+
+    @contextmanager
+    def watched(self, count: Callable[[int], None]) -> Iterator[None]:
+        """`count` hears of the elements that the running task is about to go through, and may raise."""
+        task = current_task()
+        self._watchers[task] = count
+        try:
+            yield
+        finally:
+            del self._watchers[task]
+
+    def expect(self, elements: int) -> None:
+        """The running task takes on so many elements. `each` and `map` say so of collections."""
+        if self._watchers and (count := self._watchers.get(current_task())):
+            count(elements)
 
     async def run(self, work: Generator[None, None, T]) -> T:
         """Go through a generator that pauses after every `SLICE` elements; returns its value."""
@@ -92,6 +112,8 @@ class Slices:
     async def each(self, items: Iterable[T], *, at_once: int = SOME) -> AsyncIterator[T]:
         """The items; of a long list as many in one turn as there is time for. Up to `at_once` of
         them come without a look at the clock."""
+        if isinstance(items, Sized):
+            self.expect(len(items))
         turn = None
         for at, item in enumerate(items):
             if at and not at % at_once:
@@ -104,6 +126,7 @@ class Slices:
 
     async def map(self, work: Callable[[T], R], items: Collection[T]) -> list[R]:
         """What `work` makes of each item; a long list takes turns."""
+        self.expect(len(items))
         rest = iter(items)
         made = [work(item) for item in islice(rest, SLICE)]
         if len(items) > SLICE:
@@ -144,6 +167,7 @@ class Slices:
 
     async def sorted(self, items: Sequence[str]) -> list[str]:
         """As `sorted`."""
+        self.expect(len(items))
         runs = [sorted(some) async for some in self.each(pieces(items), at_once=1)]
         return [item async for item in self.each(merge(*runs))]
 

@@ -8,16 +8,19 @@ from typing import Any
 
 import pytest
 
+from barnabas.metadata.controller.topics import create_topics_in_steps
 from barnabas.metadata.image import Partition
 from barnabas.metadata.steps import AT_ONCE, STEP
 from barnabas.server import hosting
 from barnabas.server.coordinators.turns import LOOKS
 from barnabas.wire.errors import ErrorCode
-from barnabas.wire.messages.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from barnabas.wire.messages.create_partitions_request import (
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
 from barnabas.wire.messages.create_partitions_response import CreatePartitionsResponse
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
-from barnabas.metadata.controller.topics import create_topics_in_steps
 from tests.unit.server.calm import Session, calm
 from tests.unit.server.test_slices import Seen
 
@@ -41,7 +44,9 @@ def test_it_is_made_in_turns_and_appears_whole(stage: str, monkeypatch: pytest.M
             return real(*arguments)
 
         monkeypatch.setattr(Partition, stage, counted)
-        s.broker.metadata.subscribe(lambda _, new, __: sizes.add(len(new.topics.by_name["wide"].partitions)))
+        s.broker.metadata.subscribe(
+            lambda _, new, __: sizes.add(len(new.topics.by_name["wide"].partitions))
+        )
         await s.create("wide", WIDE)
         more = CreatePartitionsRequest([CreatePartitionsTopic("wide", 2 * WIDE, None)])
         await s.ask(more, CreatePartitionsResponse)
@@ -55,10 +60,15 @@ def test_a_decision_waits_for_the_one_that_is_being_worked_out() -> None:
     async def scenario(s: Session) -> None:
         async def create(partitions: int) -> int:
             asked = CreateTopicsRequest([CreatableTopic("wide", partitions, 1)])
-            made: CreateTopicsResponse = await s.broker.submit(lambda image: create_topics_in_steps(image, s.broker.settings, asked))
+            made: CreateTopicsResponse = await s.broker.submit(
+                lambda image: create_topics_in_steps(image, s.broker.settings, asked)
+            )
             return made.topics[0].error_code
 
-        assert [*await asyncio.gather(create(WIDE), create(1))] == [0, ErrorCode.TOPIC_ALREADY_EXISTS]
+        assert [*await asyncio.gather(create(WIDE), create(1))] == [
+            0,
+            ErrorCode.TOPIC_ALREADY_EXISTS,
+        ]
 
     calm(scenario)
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from barnabas.groups.consumer.group import ConsumerGroup
-from barnabas.groups.consumer.member import ConsumerMember
+from barnabas.groups.consumer.member import ConsumerMember, Partitions
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_describe_response import (
     Assignment,
@@ -25,6 +24,13 @@ CONSUMER_MEMBER: Final = 1
 
 def describe_consumer_group(state: GroupsState, group_id: str) -> DescribedGroup:
     """The group as administrators see it."""
+    group, members = outline(state, group_id)
+    group.members = list(members)
+    return group
+
+
+def outline(state: GroupsState, group_id: str) -> tuple[DescribedGroup, Iterable[Member]]:
+    """The group without its members; and those as they are now, each described when it is taken."""
     group = state.consumer(group_id)
     if group is None:
         known = group_id in state.groups
@@ -33,15 +39,20 @@ def describe_consumer_group(state: GroupsState, group_id: str) -> DescribedGroup
             if known
             else f"Group {group_id} not found."
         )
-        return refuse_describe(group_id, ErrorCode.GROUP_ID_NOT_FOUND, text)
-    return DescribedGroup(
+        return refuse_describe(group_id, ErrorCode.GROUP_ID_NOT_FOUND, text), ()
+    targets = dict(group.targets.of)
+    members = (
+        _member(state.topics, each, targets.get(each.member_id, {}))
+        for each in list(group.members.values())
+    )
+    described = DescribedGroup(
         group_id=group_id,
         group_state=group.state.value,
         group_epoch=group.epoch,
         assignment_epoch=group.assignment_epoch,
         assignor_name=group.preferred_assignor() or state.settings.consumer.assignors[0],
-        members=[_member(state.topics, group, each) for each in group.members.values()],
     )
+    return described, members
 
 
 def refuse_describe(group_id: str, error: ErrorCode, sentence: str | None = None) -> DescribedGroup:
@@ -49,7 +60,7 @@ def refuse_describe(group_id: str, error: ErrorCode, sentence: str | None = None
     return DescribedGroup(error_code=error, error_message=sentence, group_id=group_id)
 
 
-def _member(topics: Topics, group: ConsumerGroup, member: ConsumerMember) -> Member:
+def _member(topics: Topics, member: ConsumerMember, target: Partitions) -> Member:
     """What it has to give up, it still has."""
     held = {topic: list(parts) for topic, parts in member.assigned.items()}
     for topic, parts in member.revoking.items():
@@ -64,7 +75,7 @@ def _member(topics: Topics, group: ConsumerGroup, member: ConsumerMember) -> Mem
         sorted(member.names),
         member.regex,
         _assignment(topics, held),
-        _assignment(topics, group.target_of(member.member_id)),
+        _assignment(topics, target),
         CONSUMER_MEMBER if member.classic is None else CLASSIC_MEMBER,
     )
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from barnabas.server.dispatch import charge, encode_response
+from barnabas.server.dispatch import PIECE_BYTES, charge, encode_response
 from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -41,7 +41,14 @@ class RequestTicket:
             response = self._finish(response)
         charge(request, response)
         flexible = request.api_version >= API[request.api_key].flexible
-        request.respond(encode_response(request, response, flexible))
+        out = encode_response(request, response, flexible)
+        if len(out) <= PIECE_BYTES:
+            request.respond(out)
+        elif request.connection.outbox.has_no_room:
+            # A member can ask for its megabyte again and again, on many connections.
+            request.close("its large answer finds no room, since clients do not read theirs")
+        else:
+            request.respond([out])  # a list counts as unsent
 
     def fail(self, error: ErrorCode) -> None:
         """Send a response that says `error`."""

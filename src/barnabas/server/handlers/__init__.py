@@ -6,7 +6,17 @@ that it alone needs: a node starts in a quarter of a second.
 
 from __future__ import annotations
 
+import re
 from typing import Final
+
+from barnabas.wire.apis import API
+
+_READS: Final = re.compile(r"^(Describe|Find|List|OffsetF)|Describe$")
+#: Those that only read, by their names, so that a new one is among them. Their handlers may be broken
+#: off and run again (`questions.py`).
+QUESTIONS: Final = frozenset(api.key for api in API.values() if _READS.search(api.name))
+#: With them those whose handlers change something, and ask for the gate of large answers themselves.
+GATED: Final = QUESTIONS | {3, 19, 43}
 
 #: Everything that a node serves, by API key: the module. What is not built is not
 #: listed. A raw handler reads the frame itself; the others get a decoded message.

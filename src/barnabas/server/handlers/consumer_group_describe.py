@@ -8,10 +8,12 @@ coordinator.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from barnabas.coordinator.effects import Effects
-from barnabas.groups.consumer.describe import refuse_describe
+from barnabas.coordinator.effects import Effects, Now, Ticket
+from barnabas.groups.consumer.describe import outline, refuse_describe
+from barnabas.groups.shard import GroupShard
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import consumer_groups_enabled
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -19,6 +21,7 @@ from barnabas.wire.messages.consumer_group_describe_request import ConsumerGroup
 from barnabas.wire.messages.consumer_group_describe_response import (
     ConsumerGroupDescribeResponse,
     DescribedGroup,
+    Member,
 )
 
 if TYPE_CHECKING:
@@ -51,22 +54,28 @@ async def _describe(broker: Broker, request: Request, group_id: str) -> Describe
         return refuse_describe(group_id, ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
         return refuse_describe(group_id, ErrorCode.INVALID_GROUP_ID)
+    members: Iterable[Member] = ()
+
+    def decide(shard: GroupShard, _: Now, ticket: Ticket) -> Effects:
+        nonlocal members
+        group, members = outline(shard.state, group_id)
+        return Effects().reply(ticket, group)
+
     try:
-        found: DescribedGroup = await broker.coordinators.groups.ask(
-            group_id,
-            lambda shard, _, ticket: Effects().reply(
-                ticket, shard.describe_consumer_group(group_id)
-            ),
-        )
+        found: DescribedGroup = await broker.coordinators.groups.ask(group_id, decide)
     except KafkaError as error:
         return refuse_describe(group_id, error.code)
-    names = {
-        topic.topic_name
-        for member in found.members
-        for assignment in (member.assignment, member.target_assignment)
-        for topic in assignment.topic_partitions
-    }
-    if all(broker.allowed.topic(request, Operation.DESCRIBE, name) for name in names):
+    names: set[str] = set()
+    async for member in broker.slices.each(members, at_once=1):
+        topics = member.assignment.topic_partitions + member.target_assignment.topic_partitions
+        broker.slices.expect(1 + len(member.subscribed_topic_names) + len(topics))
+        names.update(topic.topic_name for topic in topics)
+        found.members.append(member)
+    if all(
+        await broker.slices.map(
+            lambda name: broker.allowed.topic(request, Operation.DESCRIBE, name), names
+        )
+    ):
         return found
     return refuse_describe(
         group_id,

@@ -24,12 +24,16 @@ if TYPE_CHECKING:
     from barnabas.server.request import Request
 
 QUOTA_ERROR_FROM: Final = 6
+#: Topics whose answers, with all their configs, need not wait for other large ones.
+FEW: Final = 16
 
 
 async def handle(
     broker: Broker, request: Request, message: CreateTopicsRequest
-) -> CreateTopicsResponse:
+) -> CreateTopicsResponse | None:
     """Create what the principal may create."""
+    if len(message.topics) > FEW and not await broker.gate(request).begin(request, None):
+        return None
     refused: list[CreatableTopicResult] = []
     if not broker.allowed.cluster(request, Operation.CREATE):
         message.topics, others = await broker.slices.split(

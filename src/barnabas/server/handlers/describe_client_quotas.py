@@ -32,7 +32,7 @@ DEFAULT: Final = 1
 SPECIFIED: Final = 2
 
 
-def handle(
+async def handle(
     broker: Broker, request: Request, message: DescribeClientQuotasRequest
 ) -> DescribeClientQuotasResponse:
     """The quotas of the entities that match all components."""
@@ -47,7 +47,7 @@ def handle(
             [EntityData(kind, name) for kind, name in entity],
             [ValueData(key, value) for key, value in values.items()],
         )
-        for entity, values in broker.image.client_quotas.entities.items()
+        async for entity, values in broker.slices.each(broker.image.client_quotas.entities.items())
         if _matches(entity, names, types, message.strict)
     ]
     return DescribeClientQuotasResponse(error_message="", entries=entries)

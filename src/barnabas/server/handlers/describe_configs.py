@@ -8,7 +8,8 @@ works, null for the rest.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.config import describe
@@ -19,6 +20,7 @@ from barnabas.server import log_levels
 from barnabas.server.config_access import KNOWN_TYPES, check_node_id, refusal, unknown_type
 from barnabas.server.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.limits import SLICE
 from barnabas.wire.messages.describe_configs_request import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
 
 #: Resources whose configs need not wait for other large answers: forty kilobytes each.
 FEW: Final = 10
+#: Described configs that are remembered while one answer is made.
+SHARED: Final = 1_000
 
 UNSET_MESSAGE: Final = ""
 """What Kafka leaves in the field when it sets no message: the default of the schema, not null."""
@@ -61,22 +65,30 @@ async def handle(
     async for each in slices.each(message.resources):
         keys = frozenset(each.configuration_keys or ())
         distinct[each.resource_type, each.resource_name, keys] = each
-    if len(distinct) > FEW and not await broker.large_answers.begin(request, None):
+    large = len(distinct) > FEW or any(_is_whole_node(each) for each in distinct.values())
+    if large and not await broker.gate(request).begin(request, None):
         return None
+    # Most configs are the same for all resources: one object for each.
+    result = lru_cache(SHARED)(_result)
     # A topic takes half a millisecond, a broker five.
     results = [
-        _describe(broker, request, message, resource)
+        await _describe(broker, request, message, resource, result)
         async for resource in slices.each(distinct.values(), at_once=1)
     ]
     await slices.drop(distinct)
     return DescribeConfigsResponse(results=results)
 
 
-def _describe(
+def _is_whole_node(resource: DescribeConfigsResource) -> bool:
+    return resource.resource_type == BROKER and not resource.configuration_keys
+
+
+async def _describe(
     broker: Broker,
     request: Request,
     message: DescribeConfigsRequest,
     resource: DescribeConfigsResource,
+    result: Callable[[describe.Entry, bool, str | None], DescribeConfigsResourceResult],
 ) -> DescribeConfigsResult:
     kind, name = resource.resource_type, resource.resource_name
     error = refusal(broker, request, Operation.DESCRIBE_CONFIGS, kind, name)
@@ -91,7 +103,8 @@ def _describe(
     texts = _texts(kind) if message.include_documentation else {}
     none = "" if kind == BROKER_LOGGER else None  # Kafka leaves that one at its default
     configs = [
-        _result(entry, message.include_synonyms, texts.get(entry.name, none)) for entry in entries
+        result(entry, message.include_synonyms, texts.get(entry.name, none))
+        async for entry in broker.slices.each(entries, at_once=2 * SLICE)
     ]
     return DescribeConfigsResult(ErrorCode.NONE, UNSET_MESSAGE, kind, name, configs)
 

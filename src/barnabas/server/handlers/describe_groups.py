@@ -31,6 +31,7 @@ async def handle(
             found.authorized_operations = broker.allowed.operations(
                 request, ResourceType.GROUP, group_id
             )
+        broker.slices.expect(len(found.members))
         groups.append(found)
     return DescribeGroupsResponse(groups=groups)
 

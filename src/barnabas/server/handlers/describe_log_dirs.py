@@ -6,7 +6,7 @@ CLUSTER_AUTHORIZATION_FAILED, and per directory KAFKA_STORAGE_ERROR when it is o
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from barnabas.log.usage import measure
 from barnabas.metadata.features import MV_CORDONED_LOG_DIRS
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from barnabas.log.usage import DirectoryUsage
     from barnabas.server.broker import Broker
     from barnabas.server.request import Request
+
+#: A look at the files of a partition costs as much as so many elements, and takes a thread from logs.
+DISK_ELEMENTS: Final = 32
 
 
 async def handle(
@@ -53,9 +56,16 @@ async def _directory(
     failed = DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, home.path)
     if home.offline is not None:
         return failed
-    partitions = {
-        key: path for key, path in home.partitions.items() if asked is None or key in asked
-    }
+    if asked is None:
+        broker.slices.expect(len(home.partitions))
+        partitions = dict(home.partitions)
+    else:
+        partitions = {
+            key: home.partitions[key]
+            async for key in broker.slices.each(asked)
+            if key in home.partitions
+        }
+    broker.slices.expect(DISK_ELEMENTS * len(partitions))
     try:
         usage = await broker.executor.run(lambda: measure(home.disk, home.path, partitions))
     except OSError:
@@ -63,7 +73,7 @@ async def _directory(
     return DescribeLogDirsResult(
         ErrorCode.NONE,
         home.path,
-        _topics(usage),
+        await _topics(broker, usage),
         usage.total,
         usage.usable,
         broker.image.features.version >= MV_CORDONED_LOG_DIRS
@@ -71,10 +81,17 @@ async def _directory(
     )
 
 
-def _topics(usage: DirectoryUsage) -> list[DescribeLogDirsTopic]:
-    topics: dict[str, DescribeLogDirsTopic] = {}
-    for (name, index), size in sorted(usage.sizes.items()):
-        topic = topics.setdefault(name, DescribeLogDirsTopic(name))
+async def _topics(broker: Broker, usage: DirectoryUsage) -> list[DescribeLogDirsTopic]:
+    slices = broker.slices
+    indexes: dict[str, list[int]] = {}
+    async for name, index in slices.each(usage.sizes):
+        indexes.setdefault(name, []).append(index)
+    topics = []
+    async for name in slices.each(await slices.sorted([*indexes])):
         # No lag: no log of a leader ends below its high watermark.
-        topic.partitions.append(DescribeLogDirsPartition(index, size, offset_lag=0))
-    return list(topics.values())
+        partitions = [
+            DescribeLogDirsPartition(index, usage.sizes[name, index], offset_lag=0)
+            async for index in slices.each(sorted(indexes[name]))
+        ]
+        topics.append(DescribeLogDirsTopic(name, partitions))
+    return topics

@@ -76,9 +76,12 @@ async def _partition(broker: Broker, name: str, index: int) -> PartitionResponse
     if error:
         return PartitionResponse(index, error)
     producers = hosted.log.producers.producers
-    return PartitionResponse(
-        index, active_producers=[_state(producers[producer]) for producer in sorted(producers)]
-    )
+    states = [
+        _state(producers[producer])
+        async for producer in broker.slices.each(sorted(producers))
+        if producer in producers  # else it has expired meanwhile
+    ]
+    return PartitionResponse(index, active_producers=states)
 
 
 def _state(entry: ProducerEntry) -> ProducerState:

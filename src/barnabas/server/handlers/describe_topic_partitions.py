@@ -38,7 +38,8 @@ async def handle(
     start = cursor.topic_name if cursor is not None else ""
     everything = not message.topics
     names = await slices.distinct([t.name for t in message.topics]) or broker.image.topics.by_name
-    wanted = await slices.sorted([name for name in names if name >= start])
+    later, _ = await slices.split(start.__le__, names)
+    wanted = await slices.sorted(later)
     if "" in wanted[:1]:
         return await _refuse(broker, message, ErrorCode.UNKNOWN_SERVER_ERROR)
     if cursor is not None and (
@@ -52,7 +53,7 @@ async def handle(
     limit = max(1, min(limit, message.response_partition_limit))
     known = [broker.image.topics.by_name.get(name) for name in shown[:limit]]
     partitions = sum(len(topic.partitions) for topic in known if topic is not None)
-    if min(limit, partitions) > AT_ONCE and not await broker.large_answers.begin(request, None):
+    if min(limit, partitions) > AT_ONCE and not await broker.gate(request).begin(request, None):
         return None
     response = await _page(
         broker,

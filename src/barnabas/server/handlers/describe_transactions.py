@@ -27,7 +27,10 @@ async def handle(
 ) -> DescribeTransactionsResponse:
     """What the coordinator knows of some transactional ids, each once, however often it is named."""
     wanted = await broker.slices.distinct(message.transactional_ids)
-    states = [await _describe(broker, request, each) async for each in broker.slices.each(wanted)]
+    states = [
+        await _describe(broker, request, each)
+        async for each in broker.slices.each(wanted, at_once=1)
+    ]
     return DescribeTransactionsResponse(transaction_states=states)
 
 
@@ -47,7 +50,7 @@ async def _describe(broker: Broker, request: Request, transactional_id: str) -> 
         return TransactionState(error.code, transactional_id)
     state.topics = [
         topic
-        for topic in state.topics
+        async for topic in broker.slices.each(state.topics)
         if broker.allowed.topic(request, Operation.DESCRIBE, topic.topic)
     ]
     return state

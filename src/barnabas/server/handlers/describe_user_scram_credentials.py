@@ -36,7 +36,9 @@ async def handle(
             error_code=code, error_message=text, results=refused
         )
     known: dict[str, list[CredentialInfo]] = {}
-    for (mechanism, user), credential in sorted(broker.image.scram.credentials.items()):
+    async for (mechanism, user), credential in broker.slices.each(
+        sorted(broker.image.scram.credentials.items())
+    ):
         known.setdefault(user, []).append(CredentialInfo(mechanism, credential.iterations))
     slices = broker.slices
     asked = [user.name for user in message.users or ()] or list(known)

@@ -34,11 +34,13 @@ Results: TypeAlias = dict[Place, PartitionResult]
 
 async def handle(
     broker: Broker, request: Request, message: ElectLeadersRequest
-) -> ElectLeadersResponse:
+) -> ElectLeadersResponse | None:
     """Hold the elections; of many partitions part by part."""
     if not broker.allowed.cluster(request, Operation.ALTER):
         denied = KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.")
         return _refused(request, message, denied)
+    if message.topic_partitions is None and not await broker.gate(request).begin(request, None):
+        return None
     if not message.topic_partitions:
         try:
             return await broker.submit(

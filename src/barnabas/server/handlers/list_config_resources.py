@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _KINDS: Final = (GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC)
 
 
-def handle(
+async def handle(
     broker: Broker, request: Request, message: ListConfigResourcesRequest
 ) -> ListConfigResourcesResponse:
     """Names of everything that has configs; groups and subscriptions only when some are set."""
@@ -41,7 +41,7 @@ def handle(
             ConfigResource(name, kind)
             for kind in known
             if kind in wanted
-            for name in _names(broker, request, kind)
+            async for name in broker.slices.each(_names(broker, request, kind))
         ]
     )
 
@@ -49,6 +49,7 @@ def handle(
 def _names(broker: Broker, request: Request, kind: int) -> Iterator[str]:
     image = broker.image
     if kind == TOPIC:
+        broker.slices.expect(len(image.topics.by_name))
         yield from image.topics.by_name
     elif kind in (BROKER, BROKER_LOGGER):
         listener = request.connection.listener_name
@@ -56,6 +57,7 @@ def _names(broker: Broker, request: Request, kind: int) -> Iterator[str]:
             if registration.endpoint(listener) is not None:
                 yield str(registration.id)
     else:
+        broker.slices.expect(len(image.configs.resources))
         for resource_type, name in image.configs.resources:
             if resource_type == kind:
                 yield name

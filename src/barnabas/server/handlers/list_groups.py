@@ -27,7 +27,7 @@ async def handle(
     found: list[ListedGroup] = []
     if CONSUMER_OFFSETS in broker.image.topics.by_name:
         groups = broker.coordinators.groups
-        for number in groups.runtime.used():
+        async for number in broker.slices.each(groups.runtime.used(), at_once=1):
             try:
                 answer: ListGroupsResponse = await groups.ask_partition(
                     number,
@@ -42,13 +42,13 @@ async def handle(
                 if error.code is ErrorCode.NOT_COORDINATOR:
                     continue  # it has just moved: its groups are listed elsewhere
                 return ListGroupsResponse(error_code=error.code)
+            broker.slices.expect(len(answer.groups))
             found += answer.groups
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
-        found = [
-            each
-            for each in found
-            if broker.allowed.resource(
+        found, _ = await broker.slices.split(
+            lambda each: broker.allowed.resource(
                 request, Operation.DESCRIBE, ResourceType.GROUP, each.group_id
-            )
-        ]
+            ),
+            found,
+        )
     return ListGroupsResponse(groups=found)

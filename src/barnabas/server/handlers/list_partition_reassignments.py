@@ -13,6 +13,7 @@ from barnabas.server.slices import pieces
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.list_partition_reassignments_request import (
     ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsTopics,
 )
 from barnabas.wire.messages.list_partition_reassignments_response import (
     ListPartitionReassignmentsResponse,
@@ -31,7 +32,7 @@ async def handle(
     """What is being reassigned, as committed."""
     if broker.allowed.cluster(request, Operation.DESCRIBE):
         if message.topics is None:
-            return list_reassignments(broker.image, message)
+            return await _of_all(broker)
         parts = (
             list_reassignments(broker.image, ListPartitionReassignmentsRequest(topics=[*some]))
             for some in pieces(message.topics)
@@ -48,3 +49,16 @@ async def handle(
             for topic in message.topics or ()
         ],
     )
+
+
+async def _of_all(broker: Broker) -> ListPartitionReassignmentsResponse:
+    image, found = broker.image, []
+    async for topic in broker.slices.each(image.topics.by_name.values(), at_once=1):
+        ongoing = []
+        async for some in broker.slices.each(pieces([*topic.partitions]), at_once=1):
+            asked = [ListPartitionReassignmentsTopics(topic.name, [*some])]
+            part = list_reassignments(image, ListPartitionReassignmentsRequest(topics=asked))
+            ongoing += [each for told in part.topics for each in told.partitions]
+        if ongoing:
+            found.append(OngoingTopicReassignment(topic.name, ongoing))
+    return ListPartitionReassignmentsResponse(error_message=None, topics=found)

@@ -58,7 +58,7 @@ async def handle(
         unknown_state_filters=unknown,
         transaction_states=[
             each
-            for each in found
+            async for each in slices.each(found)
             if allowed(
                 request, Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, each.transactional_id
             )
@@ -94,7 +94,7 @@ async def _list(broker: Broker, filters: Filters) -> list[TransactionState]:
     if TRANSACTION_STATE not in broker.image.topics.by_name:
         return found
     coordinator = broker.coordinators.transactions
-    for number in coordinator.runtime.used():
+    async for number in broker.slices.each(coordinator.runtime.used(), at_once=1):
         try:
             answer: ListTransactionsResponse = await coordinator.ask_partition(
                 number,
@@ -109,5 +109,6 @@ async def _list(broker: Broker, filters: Filters) -> list[TransactionState]:
             if error.code is ErrorCode.NOT_COORDINATOR:
                 continue  # it has just moved: its transactions are listed elsewhere
             raise
+        broker.slices.expect(len(answer.transaction_states))
         found += answer.transaction_states
     return found

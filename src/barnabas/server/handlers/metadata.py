@@ -50,7 +50,7 @@ def handle(
     """Brokers, and the topics asked for (all of them for null, or for none in v0)."""
     asked = message.topics or ()
     if _is_large(broker.image.topics, None if _asks_all(request, message) else asked):
-        return _in_slices(broker, request, message, broker.large_answers.question(request))
+        return _in_slices(broker, request, message, broker.gate(request).question(request))
     error = _check(request.api_version, {_form(each) for each in asked})
     if error:
         return _refuse(error, [_refusal(error, each) for each in asked])
@@ -85,7 +85,7 @@ def _is_large(topics: TopicsImage, asked: Sequence[MetadataRequestTopic] | None)
 async def _in_slices(
     broker: Broker, request: Request, message: MetadataRequest, question: Hashable
 ) -> MetadataResponse | None:
-    if not await broker.large_answers.begin(request, question):
+    if not await broker.gate(request).begin(request, question):
         return None
     asked, slices = message.topics or (), broker.slices
     forms: set[tuple[bool, bool]] = set()

@@ -8,12 +8,13 @@ UNKNOWN_TOPIC_ID and UNSTABLE_OFFSET_COMMIT for each partition.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
+from collections.abc import Collection, MutableMapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from barnabas.coordinator.effects import Effects
+from barnabas.coordinator.effects import Effects, Now, Ticket
 from barnabas.groups.offsets.fetch import refuse_fetch
+from barnabas.groups.shard import GroupShard
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.partition_parts import is_large, merged, parts_of
 from barnabas.server.slices import taken
@@ -42,19 +43,27 @@ GROUP_ERROR_FROM: Final = 2
 GROUPS_FROM: Final = 8
 IDS_FROM: Final = 10
 PARTITIONS: Final = "partition_indexes"
+#: Of a group with more offsets, all are read in parts.
+ALL_AT_ONCE: Final = 256
+#: An offset with more characters of metadata is told once, however often it is named.
+LONG_METADATA: Final = 100
+
+Told = set[tuple[str, str, int]]
+"""Group, topic and partition of such offsets in one answer."""
 
 
 async def handle(
     broker: Broker, request: Request, message: OffsetFetchRequest
 ) -> OffsetFetchResponse:
     """What groups have committed; all that a group has is told once, however often it is named."""
+    told: Told = set()
     if request.api_version >= GROUPS_FROM:
         whole: MutableMapping[str, OffsetFetchRequestGroup] = table(len(message.groups))
         async for group in broker.slices.each(message.groups):
             if group.topics is None:
                 whole[group.group_id] = group
         groups = [
-            await _fetch(broker, request, group, require_stable=message.require_stable)
+            await _fetch(broker, request, group, told, require_stable=message.require_stable)
             async for group in broker.slices.each(message.groups, at_once=1)
             if group.topics is not None or group is whole[group.group_id]
         ]
@@ -66,19 +75,24 @@ async def handle(
             OffsetFetchRequestTopics(t.name, ZERO, t.partition_indexes) for t in message.topics
         ]
     group = OffsetFetchRequestGroup(message.group_id, topics=topics)
-    found = await _fetch(broker, request, group, require_stable=message.require_stable)
-    return _single(request.api_version, group, found)
+    found = await _fetch(broker, request, group, told, require_stable=message.require_stable)
+    return await _single(broker, request.api_version, group, found)
 
 
 async def _fetch(
-    broker: Broker, request: Request, group: OffsetFetchRequestGroup, *, require_stable: bool
+    broker: Broker,
+    request: Request,
+    group: OffsetFetchRequestGroup,
+    told: Told,
+    *,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup:
     group_id = group.group_id
     if not broker.allowed.resource(request, Operation.DESCRIBE, ResourceType.GROUP, group_id):
         return refuse_fetch(group, ErrorCode.GROUP_AUTHORIZATION_FAILED)
     refused: list[OffsetFetchResponseTopics] = []
     if group.topics is None:
-        found = await _ask(broker, group, require_stable=require_stable)
+        found = await _ask_all(broker, group, told, require_stable=require_stable)
         found.topics, _ = await broker.slices.split(
             lambda topic: _shown(broker, request, topic), found.topics
         )
@@ -91,24 +105,57 @@ async def _fetch(
             parts = await broker.slices.map(nothing, topic.partition_indexes)
             refused.append(OffsetFetchResponseTopics(topic.name, topic.topic_id, parts))
         else:
+            broker.slices.expect(len(topic.partition_indexes))
             readable.append(topic)
     group.topics = readable
     if is_large(group, PARTITIONS):
-        found = await _ask_in_parts(broker, group, require_stable=require_stable)
+        found = await _ask_in_parts(broker, group, told, require_stable=require_stable)
     else:
-        found = await _ask(broker, group, require_stable=require_stable)
+        found = await _ask(broker, group, told, require_stable=require_stable)
     if not found.error_code:
         found.topics = found.topics + refused if found.topics else refused
     return found
 
 
+async def _ask_all(
+    broker: Broker, group: OffsetFetchRequestGroup, told: Told, *, require_stable: bool
+) -> OffsetFetchResponseGroup:
+    """All offsets of a group; many are asked for by their names."""
+    many: dict[str, Collection[int]] = {}
+
+    def decide(shard: GroupShard, _: Now, ticket: Ticket) -> Effects:
+        offsets = shard.state.offsets
+        if offsets.count_of(group.group_id) <= ALL_AT_ONCE:
+            return Effects().reply(
+                ticket, shard.fetch_offsets(group, require_stable=require_stable)
+            )
+        many.update(offsets.of_group(group.group_id))
+        return Effects().reply(ticket, OffsetFetchResponseGroup(group.group_id))
+
+    try:
+        found: OffsetFetchResponseGroup = await broker.coordinators.groups.ask(
+            group.group_id, decide
+        )
+    except KafkaError as error:
+        return refuse_fetch(group, error.code)
+    if not many:
+        broker.slices.expect(sum(len(topic.partitions) for topic in found.topics))
+        return found
+    broker.slices.expect(sum(map(len, many.values())))
+    topics = await broker.slices.map(
+        lambda name: OffsetFetchRequestTopics(name, ZERO, sorted(many[name])), many
+    )
+    named = OffsetFetchRequestGroup(group.group_id, group.member_id, group.member_epoch, topics)
+    return await _ask_in_parts(broker, named, told, require_stable=require_stable)
+
+
 async def _ask_in_parts(
-    broker: Broker, group: OffsetFetchRequestGroup, *, require_stable: bool
+    broker: Broker, group: OffsetFetchRequestGroup, told: Told, *, require_stable: bool
 ) -> OffsetFetchResponseGroup:
     """Many offsets are no reason for others to wait."""
     topics: list[OffsetFetchResponseTopics] = []
     async for part in broker.slices.each(parts_of(group, PARTITIONS), at_once=1):
-        answer = await _ask(broker, part, require_stable=require_stable)
+        answer = await _ask(broker, part, told, require_stable=require_stable)
         if answer.error_code:
             return answer
         topics += answer.topics
@@ -117,7 +164,7 @@ async def _ask_in_parts(
 
 
 async def _ask(
-    broker: Broker, group: OffsetFetchRequestGroup, *, require_stable: bool
+    broker: Broker, group: OffsetFetchRequestGroup, told: Told, *, require_stable: bool
 ) -> OffsetFetchResponseGroup:
     try:
         found: OffsetFetchResponseGroup = await broker.coordinators.groups.ask(
@@ -128,7 +175,20 @@ async def _ask(
         )
     except KafkaError as error:
         return refuse_fetch(group, error.code)
+    for topic in found.topics:
+        topic.partitions = [
+            each for each in topic.partitions if _is_new(told, group.group_id, topic.name, each)
+        ]
     return found
+
+
+def _is_new(told: Told, group_id: str, topic: str, found: OffsetFetchResponsePartitions) -> bool:
+    """Four bytes must not ask for four kilobytes again and again."""
+    if len(found.metadata or "") <= LONG_METADATA:
+        return True
+    before = len(told)
+    told.add((group_id, topic, found.partition_index))
+    return len(told) > before
 
 
 def _error(broker: Broker, request: Request, topic: OffsetFetchRequestTopics) -> ErrorCode:
@@ -154,10 +214,11 @@ def _shown(broker: Broker, request: Request, topic: OffsetFetchResponseTopics) -
     return True
 
 
-def _single(
-    version: int, asked: OffsetFetchRequestGroup, found: OffsetFetchResponseGroup
+async def _single(
+    broker: Broker, version: int, asked: OffsetFetchRequestGroup, found: OffsetFetchResponseGroup
 ) -> OffsetFetchResponse:
     """The answer for one group, as before version 8."""
+    each = broker.slices.each  # over iterators, which are not counted a second time
     topics = found.topics
     error = found.error_code
     if error and version < GROUP_ERROR_FROM:
@@ -185,9 +246,9 @@ def _single(
                         part.metadata,
                         part.error_code,
                     )
-                    for part in topic.partitions
+                    async for part in each(iter(topic.partitions))
                 ],
             )
-            for topic in topics
+            async for topic in each(iter(topics))
         ],
     )
