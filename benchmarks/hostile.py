@@ -17,6 +17,7 @@ import statistics
 import struct
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
 
 import cramjam
@@ -24,11 +25,11 @@ import cramjam
 from barnabas.records.batch import HEADER, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import XERIAL_MAGIC, Codec, compress
-from barnabas.server.limits import ELEMENTS_OF
+from barnabas.server.limits import ELEMENTS_OF, MEMBER_GONE_MS
 from barnabas.wire.apis import API
 from barnabas.wire.codec import encode
 from barnabas.wire.primitives import write_uvarint
-from benchmarks import frames, loaders
+from benchmarks import frames, loaders, questions
 from benchmarks.frames import Topic
 from benchmarks.rows import Figure, Row
 from benchmarks.targets import PAGE_CACHE, Target
@@ -167,6 +168,17 @@ def compression_bombs(address: Address, topic: Topic) -> None:
     _flood(address, [frames.produce_request(topic, 0, _bomb(*each)) for each in packed])
 
 
+def large_answers(address: Address, topic: Topic, *, read: bool) -> None:
+    """Clients that ask for all groups, offsets, producers and so on of a node that has thousands."""
+    del topic
+    questions.keep_asking(address, [*questions.questions().values()], ready.set, read=read)
+
+
+ON_MUCH_STATE: dict[str, Attack] = {
+    "200 clients ask for large answers": partial(large_answers, read=True),
+    "200 clients ask for large answers and never read": partial(large_answers, read=False),
+}
+
 ATTACKS: dict[str, Attack] = {
     "300 half frames of 90 MB": half_frames,
     "1,000 clients, one byte a second": one_byte_a_second,
@@ -176,6 +188,7 @@ ATTACKS: dict[str, Attack] = {
     "floods of array elements, every API": long_arrays,
     "floods of tagged fields, every API": tag_floods,
     "compression bombs, four codecs": compression_bombs,
+    **ON_MUCH_STATE,
 }
 
 CONNECTIONS = {
@@ -183,6 +196,7 @@ CONNECTIONS = {
     "1,000 clients, one byte a second": SLOW,
     "5,000 idle connections": IDLE,
     "60 clients that never read": DEAF,
+    **dict.fromkeys(ON_MUCH_STATE, questions.CLIENTS),
 }
 """How many an attack keeps open; others have a few."""
 
@@ -292,9 +306,14 @@ def attack(name: str, connections: int, rounds: int) -> Callable[[Target], tuple
     def measure(target: Target) -> tuple[float, ...]:
         topic = target.topic(1, PAGE_CACHE)
         loaders.wire_produce(target.node, [frames.produce_frame(topic, 0, 900, 1_000)], 1, 5, 40)
-        _know_all(target)
+        if name in ON_MUCH_STATE:
+            questions.fill((HOST, target.node.port))
+        else:
+            _know_all(target)
         quiet, beside, grown = [], [], []
         for _ in range(LOOKS):
+            if name in ON_MUCH_STATE:
+                time.sleep(MEMBER_GONE_MS / 1000)  # until the last attackers' questions are gone
             quiet.append(p99(target, rounds))
             target.node.forget_peak()
             before = target.node.peak_bytes()
