@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from barnabas.config.broker import BrokerConfig
-from barnabas.metadata.controller.decision import ControllerSettings, Decision
+from barnabas.metadata.controller.decision import ControllerSettings, Deciding
 from barnabas.metadata.controller.producer_ids import allocate_producer_ids
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.partition import Partition
@@ -23,7 +23,7 @@ from barnabas.server.fetch_sessions import FetchSessionCache
 from barnabas.server.foreground import Foreground
 from barnabas.server.hosted_partition import HostedPartition
 from barnabas.server.hosting import Hosting
-from barnabas.server.large_answers import LargeAnswers
+from barnabas.server.large_answers import GATE_OF, GATES, LargeAnswers
 from barnabas.server.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.memory_budget import MemoryBudget
 from barnabas.server.meter import Metered
@@ -121,9 +121,11 @@ class Broker:
         metadata.on_progress(self._metadata_progress)
         self._random_bytes = ports.random.bytes
         self.slices = Slices(ports.clock, foreground, ports.machine.make_much)
-        self.large_answers = LargeAnswers(self)
+        self._gates = [LargeAnswers(self) for _ in range(GATES)]
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
+        #: Held by the one large change of metadata at a time: a small one waits for no more than it.
+        self.large_change = asyncio.Lock()
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 
@@ -136,6 +138,10 @@ class Broker:
     def image(self) -> MetadataImage:
         """The committed metadata."""
         return self.metadata.image
+
+    def gate(self, request: Request) -> LargeAnswers:
+        """Where the answer to a request waits for its turn, if it is large."""
+        return self._gates[GATE_OF.get(request.api_key, 0)]
 
     # -- tasks -----------------------------------------------------------------------------------
 
@@ -176,12 +182,12 @@ class Broker:
 
     # -- metadata --------------------------------------------------------------------------------
 
-    async def submit(self, decide: Callable[[MetadataImage], Decision[T]]) -> T:
+    async def submit(self, decide: Callable[[MetadataImage], Deciding[T]]) -> T:
         """Let the active controller decide; returns its reply once the records are committed.
 
         Raises `KafkaError`.
         """
-        return await self.metadata.submit(decide)
+        return await self.metadata.submit(decide, self.slices.run)
 
     def nodes(self, client: Connection, *, include_fenced: bool = False) -> list[NodeAddress]:
         """Brokers that clients of a listener can reach.
