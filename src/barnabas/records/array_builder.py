@@ -12,12 +12,10 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from barnabas.wire.primitives import Buffer
+from barnabas.wire.primitives import Buffer, uvarint_size
 
 Bytes = NDArray[np.uint8]
 Integers = NDArray[np.int64]
-_Raw = NDArray[np.uint64]
-_LONGEST_VARINT: Final = 10
 _SHORT: Final = np.arange(1 << 14, dtype="<u2")
 _VARINTS: Final = np.where(_SHORT < 128, _SHORT, _SHORT & 127 | 128 | _SHORT >> 7 << 8)
 """Those of one and of two bytes."""
@@ -72,7 +70,7 @@ def encode_arrays(
     headers: Strings | None = None,
     order: Integers | None = None,
 ) -> tuple[Bytes, Integers]:
-    """Records one behind the other, and where each ends.
+    """Records (at least one) one behind the other, and where each ends.
 
     `deltas` are their offsets, `times` their timestamps, relative to those of their batches; None
     stands for zeros. All or none have a key. `headers`: as `encode_headers` makes them of each.
@@ -96,7 +94,7 @@ def encode_around(
 ) -> tuple[Bytes, Integers, Integers]:
     """The same without the values, whose `sizes` are given: where each belongs, and where what is
     there of each record ends."""
-    return _encode(sizes, np.zeros(1, np.int64), keys, deltas, times, headers)
+    return _encode(sizes, np.zeros_like(sizes), keys, deltas, times, headers)
 
 
 def _encode(
@@ -108,55 +106,30 @@ def _encode(
     headers: Strings | None,
 ) -> tuple[Bytes, Integers, Integers]:
     """`room`: what is left free for each value."""
-    delta, value = _unsigned(deltas << 1), _unsigned(sizes << 1)
-    delta_width, value_width = _widths(delta), _widths(value)
-    body = 3 + delta_width + value_width + sizes  # attributes, a byte of time, no headers
-    if times is None:
-        time, time_width = None, None
-    else:
-        time = _unsigned((times << 1) ^ (times >> 63))
-        time_width = _widths(time)
-        body += time_width - 1
-    if keys is None:
-        key, key_width = None, None
-        body += 1
-    else:
-        key = _unsigned(keys.sizes << 1)
-        key_width = _widths(key)
-        body += key_width + keys.sizes
-    if headers is not None:
-        body += headers.sizes - 1
-    head = _unsigned(body << 1)
-    head_width = _widths(head)
-    taken = head_width + body - sizes + room
-    ends = np.cumsum(taken)
-    out: Bytes = np.empty(int(ends[-1]) if len(ends) else 0, np.uint8)
+    delta, value = _lengths(deltas), _lengths(sizes)
+    time = _ZERO if times is None else _varints((times << 1) ^ (times >> 63))
+    key = _NULL if keys is None else _lengths(keys.sizes)
+    # The attributes take a byte, and so does the count of no headers.
+    around = 1 + time.widths + key.widths + value.widths + delta.widths
+    around = around + (1 if headers is None else headers.sizes)
+    if keys is not None:
+        around = around + keys.sizes
+    head = _lengths(sizes + around)
+    taken = room + (around + head.widths)
+    ends = taken.cumsum()
+    out: Bytes = np.empty(int(ends[-1]), np.uint8)
     at = ends - taken
-    _put(out, at, head, head_width)
-    at = at + head_width
-    windows(out, "<u2", 2)[at] = 0  # attributes, and the time unless it follows
-    at += 1
-    if time is None or time_width is None:
-        at += 1
-    else:
-        _put(out, at, time, time_width)
-        at += time_width
-    _put(out, at, delta, delta_width)
-    at += delta_width
-    if keys is None or key is None or key_width is None:
-        out[at] = 1  # null
-        at += 1
-    else:
-        _put(out, at, key, key_width)
-        at += key_width
+    for field in (head, _ZERO, time, delta, key):
+        _put(out, at, field)
+    if keys is not None:
         copy_strings(keys, out, at)
         at += keys.sizes
-    _put(out, at, value, value_width)
-    at += value_width
-    out[at + room] = 0  # no headers
+    _put(out, at, value)
+    behind = at + room
+    out[behind] = 0  # no headers
     if headers is not None:
-        some = np.nonzero(headers.sizes > 1)[0]
-        copy_strings(headers.pick(some), out, (at + room)[some])
+        some = (headers.sizes > 1).nonzero()[0]
+        copy_strings(headers.pick(some), out, behind[some])
     return out, at, ends
 
 
@@ -165,31 +138,61 @@ def windows(data: Bytes, kind: str, width: int) -> NDArray[Any]:
     return np.ndarray((len(data) - width + 1,), dtype=kind, buffer=data, strides=(1,))
 
 
-def _unsigned(numbers: Integers) -> _Raw:
-    return numbers.view(np.uint64)
+class _Varints(NamedTuple):
+    """One field of all records: its numbers in zig-zag, how many bytes each takes, and the most of
+    these. A plain number stands for all records, which spares most of numpy's calls."""
+
+    raw: Integers | int
+    widths: Integers | int
+    widest: int
 
 
-def _widths(raw: _Raw) -> Integers:
-    """How many bytes each takes as a varint."""
-    found: Integers = np.ones(len(raw), np.int64)
-    most = int(raw.max()) if len(raw) else 0
-    for width in range(1, _LONGEST_VARINT):
-        if most < 1 << (7 * width):
-            break
-        found += raw >= np.uint64(1 << (7 * width))
-    return found
+_ZERO: Final = _Varints(0, 1, 1)
+_NULL: Final = _Varints(1, 1, 1)
 
 
-def _put(out: Bytes, at: Integers, raw: _Raw, widths: Integers) -> None:
-    """Write varints. A short one may leave a zero behind it: put the fields of records in order."""
-    if int(widths.max(initial=1)) <= 2:
-        windows(out, "<u2", 2)[at] = _VARINTS[raw]
-        return
-    out[at] = (raw & np.uint64(127)) | ((widths > 1) * np.uint64(128))
-    for place in range(1, int(widths.max())):
-        longer = np.nonzero(widths > place)[0]
-        more = (widths[longer] > place + 1) * np.uint64(128)
-        out[at[longer] + place] = (raw[longer] >> np.uint64(7 * place)) & np.uint64(127) | more
+def _lengths(numbers: Integers) -> _Varints:
+    """Of numbers that are not negative."""
+    return _varints(numbers << 1)
+
+
+def _varints(raw: Integers) -> _Varints:
+    unsigned = raw.view(np.uint64)
+    least, most = int(unsigned.min()), int(unsigned.max())
+    narrowest, widest = uvarint_size(least), uvarint_size(most)
+    if least == most and widest <= 2:
+        return _Varints(least, widest, widest)
+    widths: Integers | int = narrowest
+    for width in range(narrowest, widest):
+        widths = widths + (unsigned >= np.uint64(1 << (7 * width))).astype(np.int64)
+    return _Varints(raw, widths, widest)
+
+
+def _put(out: Bytes, at: Integers, field: _Varints) -> None:
+    """Write varints, and move `at` behind them. A short one may leave a zero behind it: put the fields
+    of records in order."""
+    raw, widths, widest = field
+    if widest == 1:
+        out[at] = raw
+    elif widest == 2:
+        windows(out, "<u2", 2)[at] = _VARINTS.take(raw)
+    else:
+        rest, places = np.asarray(raw).view(np.uint64), at
+        while len(rest):
+            more = rest > np.uint64(127)
+            out[places] = rest.astype(np.uint8) | more.view(np.uint8) << 7
+            rest, places = rest[more] >> np.uint64(7), places[more] + 1
+    at += widths
+
+
+def of_one_size(strings: Strings, size: int) -> NDArray[np.void]:
+    """The first `size` bytes of each string, as elements; not copied where they lie in a row."""
+    data, starts, _ = strings
+    source, first = windows(data, f"V{size}", size), int(starts[0])
+    end = first + size * len(starts)
+    if starts[-1] == end - size and (starts[1:] - starts[:-1] == size).all():
+        return source[first:end:size]
+    return source[starts]
 
 
 def copy_strings(strings: Strings, out: Bytes, at: Integers) -> None:
@@ -204,12 +207,7 @@ def copy_strings(strings: Strings, out: Bytes, at: Integers) -> None:
     least, most = int(sizes.min()), int(sizes.max())
     if least == most:
         if most:
-            kind, first = f"V{most}", int(starts[0])
-            source = windows(data, kind, most)
-            in_a_row = bool((np.diff(starts) == most).all())
-            windows(out, kind, most)[at] = (
-                source[first : first + most * len(starts) : most] if in_a_row else source[starts]
-            )
+            windows(out, f"V{most}", most)[at] = of_one_size(strings, most)
         return
     classes = np.frexp(sizes)[1]
     for power in range(max(least.bit_length(), 1), most.bit_length() + 1):

@@ -21,6 +21,7 @@ from barnabas.records.array_builder import (
     Strings,
     encode_around,
     encode_arrays,
+    of_one_size,
     windows,
 )
 from barnabas.records.column_builder import encode_headers, interleaved
@@ -29,7 +30,7 @@ ARRAY_RECORDS: Final = 32_768
 ARRAY_BYTES: Final = 4 << 20
 """A chunk of records with keys holds the loop for some 10 ms. It is larger than one of `Rows`, because it
 is cut up by partition, and what numpy's calls cost is spread over the records of one partition."""
-KEYLESS_BYTES: Final = 1 << 20
+KEYLESS_BYTES: Final = 2 << 20
 """A chunk without keys is never cut up. The sooner it is done, the sooner a node has work."""
 
 LONG_VALUE: Final = 256
@@ -52,43 +53,47 @@ class _Placed(NamedTuple):
 
 
 class Tails(NamedTuple):
-    """The headers of records: encoded, and the bounds of their sizes."""
+    """The different headers that records have, encoded; the bounds of their sizes; and which of them
+    each record has."""
 
     strings: Strings
     bounds: Integers
+    which: Integers
 
     def pick(self, places: Integers) -> Tails:
         """Those at these places."""
-        return Tails(self.strings.pick(places), self.bounds[places])
+        return Tails(self.strings, self.bounds, self.which[places])
 
     def part(self, start: int, end: int) -> Tails:
         """Those from `start` to `end`."""
-        return Tails(self.strings.part(start, end), self.bounds[start:end])
+        return Tails(self.strings, self.bounds, self.which[start:end])
 
 
 def tails_of(headers: HeaderColumn) -> Tails | None:
     """None when no record has any. What several records have is encoded once."""
     if not headers.places:
         return None
-    some = [(), *set(headers.some)]
-    numbers = {each: number for number, each in enumerate(some)}
+    some, count = [(), *headers.different], len(headers.places)
     which = np.zeros(headers.records, np.int64)
-    which[headers.places] = [numbers[each] for each in headers.some]
+    which[np.fromiter(headers.places, np.int64, count)] = np.fromiter(headers.which, np.int64) + 1
     encoded = [encode_headers(each) for each in some]
     sizes = np.array(list(map(len, encoded)))
     strings = Strings(np.frombuffer(b"".join(encoded), np.uint8), np.cumsum(sizes) - sizes, sizes)
-    return Tails(strings, np.array(list(map(headers_size, some)))).pick(which)
+    return Tails(strings, np.array(list(map(headers_size, some))), which)
 
 
 def bounds(
     values: Integers, keys: Integers | None, tails: Tails | None, stamps: Integers | int
 ) -> Integers:
     """`rows.record_size` of each record, from the sizes of values and keys."""
-    sizes = values if keys is None else values + keys
+    overhead = OVERHEAD if isinstance(stamps, int) else OVERHEAD + OWN_TIME
+    sizes = values + overhead  # the only new array: fresh megabytes cost more than the sums
+    if keys is not None:
+        sizes += keys
     if tails is not None:
-        sizes = sizes + tails.bounds
-    sizes = sizes + np.where(sizes < LONG, OVERHEAD, OVERHEAD_OF_LONG)
-    return sizes if isinstance(stamps, int) else sizes + OWN_TIME
+        sizes += tails.bounds[tails.which]
+    sizes[sizes >= LONG + overhead] += OVERHEAD_OF_LONG - OVERHEAD
+    return sizes
 
 
 def long(sizes: Integers) -> bool:
@@ -103,7 +108,9 @@ def uniform(sizes: Integers) -> bool:
 
 def summed(sizes: Integers) -> Integers:
     """Where each begins, and where the last one ends, when they lie one behind the other."""
-    return np.concatenate((np.zeros(1, np.int64), np.cumsum(sizes)))
+    sums = np.zeros(len(sizes) + 1, np.int64)
+    sizes.cumsum(out=sums[1:])
+    return sums
 
 
 def cuts(sums: Integers, memory: int, *, keyed: bool) -> Iterator[tuple[int, int]]:
@@ -203,7 +210,7 @@ class ArrayRows:
         times: Integers | None = None
         if not isinstance(self._stamps, int) or set(bases) != {self._stamps}:
             times = self._stamps - np.repeat(np.array(bases, np.int64), counts)
-        headers = None if self._tails is None else self._tails.strings
+        headers = None if self._tails is None else self._tails.strings.pick(self._tails.which)
         values, begin, last = self._values, 0, np.array(ends) - 1
         if isinstance(values, Strings) and (uniform(values.sizes) or not long(values.sizes)):
             out, ends_at = encode_arrays(values, self._keys, deltas, times, headers, self._order)
@@ -240,7 +247,7 @@ class Span:
     def fitting(self, start: int, room: int) -> tuple[int, int]:
         """How many records from `start` on fit in `room` bytes, and their bytes."""
         sums = self._sums
-        end = max(int(np.searchsorted(sums, sums[start] + room, "right")) - 1, start)
+        end = max(int(sums.searchsorted(sums[start] + room, "right")) - 1, start)
         return end - start, int(sums[end] - sums[start])
 
     def nbytes(self, index: int) -> int:
@@ -268,7 +275,14 @@ def murmur2_arrays(keys: Strings) -> np.ndarray[tuple[int, ...], np.dtype[np.uin
     words = sizes >> 2
     h = np.uint32(_SEED) ^ sizes.astype(np.uint32)
     most = int(words[0]) if len(words) else 0
-    if most:
+    if most and order is None:  # keys of one length are a table of words
+        table = of_one_size(keys, 4 * most).view("<u4").reshape(-1, most) * _M
+        table ^= table >> _SHIFT_24
+        table *= _M
+        for column in table.T:
+            h *= _M
+            h ^= column
+    elif most:
         source = windows(data, "<u4", 4)
         active = len(words) - np.searchsorted(words[::-1], np.arange(most), side="right")
         for word, count in enumerate(active.tolist()):

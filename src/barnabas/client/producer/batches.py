@@ -221,10 +221,14 @@ class Batch:
     def keep_copy(self, pieces: Sequence[Buffer]) -> None:
         """The same, copied, so that nothing of the caller's is held. The first ones are at their place
         in the batch then."""
-        if self.encoded:
-            self.encoded.append(b"".join(pieces))
-        else:
+        if not self.encoded:
             self.encoded.append(bytearray().join([HEADER_ROOM, *pieces]))
+            return
+        last = self.encoded[-1]
+        if len(pieces) == 1 and isinstance(last, bytearray):
+            last.extend(pieces[0])  # a batch in one piece need not be joined
+        else:
+            self.encoded.append(b"".join(pieces))
 
     def _encode(self) -> None:
         """What is in columns becomes bytes behind the others."""

@@ -68,17 +68,18 @@ def _pairs(headers: Any) -> Iterable[Any]:
 
 class HeaderColumn(NamedTuple):
     """The headers of so many records. Most have none, and only the others are kept: `places` says which
-    these are, in order."""
+    these are, in order, and `which` of the `different` headers each of them has."""
 
     records: int
     places: list[int]
-    some: list[Headers]
+    which: list[int]
+    different: list[Headers]
 
     def whole(self) -> list[Headers]:
         """One for each record."""
         found: list[Headers] = [()] * self.records
-        for place, headers in zip(self.places, self.some, strict=True):
-            found[place] = headers
+        for place, number in zip(self.places, self.which, strict=True):
+            found[place] = self.different[number]
         return found
 
 
@@ -86,7 +87,13 @@ def header_column(headers: Sequence[Any]) -> HeaderColumn:
     """The headers of each record, as they are kept. Raises as `as_headers`."""
     rows = headers if isinstance(headers, list | tuple) else list(headers)
     places = list(compress(count(), rows))
-    return HeaderColumn(len(rows), places, _checked([rows[place] for place in places]))
+    some = [rows[place] for place in places]
+    numbered = _numbered(some)
+    if numbered is None:  # a dict or a list
+        some = [tuple(_pairs(each)) for each in some]
+        numbered = _numbered(some) or (list(range(len(some))), some)
+    which, different = numbered
+    return HeaderColumn(len(rows), places, which, [as_headers(each) for each in different])
 
 
 def checked_headers(headers: Sequence[Any]) -> list[Headers]:
@@ -94,21 +101,11 @@ def checked_headers(headers: Sequence[Any]) -> list[Headers]:
     return header_column(headers).whole()
 
 
-def _checked(rows: list[Any]) -> list[Headers]:
-    given = _different(rows)
-    if given is None:  # a dict or a list
-        rows = [tuple(_pairs(each)) for each in rows]
-        given = _different(rows)
-    if given is None:
-        return [as_headers(each) for each in rows]
-    known = {each: as_headers(each) for each in given}
-    return [known[each] for each in rows]
-
-
-def _different(rows: list[Any]) -> set[Any] | None:
-    """Each of them once; None where one has no hash."""
+def _numbered(rows: list[Any]) -> tuple[list[int], list[Any]] | None:
+    """Which of the different rows each is, and these; None where one has no hash."""
+    numbers: dict[Any, int] = {}
     try:
-        return set(rows)
+        return [numbers.setdefault(each, len(numbers)) for each in rows], list(numbers)
     except (TypeError, ValueError):  # ValueError: a view of bytes that may change
         return None
 
