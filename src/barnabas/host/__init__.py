@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import NamedTuple
@@ -19,7 +20,7 @@ from barnabas.host.network import HostNetwork
 from barnabas.host.random_ import HostRandom
 from barnabas.ports import Clock, Network
 
-__all__ = ["OTHER_TIME", "HostPorts", "new_event_loop", "open_ports", "run"]
+__all__ = ["OTHER_TIME", "HostPorts", "compressing_threads", "new_event_loop", "open_ports", "run"]
 
 
 class HostPorts(NamedTuple):
@@ -41,6 +42,12 @@ class HostPorts(NamedTuple):
 OTHER_TIME: ContextVar[Callable[[asyncio.AbstractEventLoop, HostPorts], HostPorts] | None]
 OTHER_TIME = ContextVar("other time", default=None)
 """How a test puts the clients that are made in its context on a clock of its own."""
+
+
+def compressing_threads() -> int:
+    """How many threads a producer opens its ports with: more than there are cores would only take
+    turns with the loop that feeds them."""
+    return min(max(os.cpu_count() or 1, 2), 4)
 
 
 def open_ports(loop: asyncio.AbstractEventLoop, *, disk_threads: int = 4) -> HostPorts:

@@ -49,9 +49,11 @@ SNAPPY_MAX_RATIO: Final = 32
 """No snappy element turns a byte into more than 64 / 3 bytes."""
 
 LZ4_BLOCK: Final = 64 * 1024
-LZ4_BLOCK_MORE: Final = 4 + LZ4_BLOCK // 255 + 16
+LZ4_LONG_BLOCK: Final = 256 * 1024
+"""For data of that size and more: a thread waits for Python's lock again after each block."""
+LZ4_BLOCK_MORE: Final = 4 + LZ4_LONG_BLOCK // 255 + 16
 """By what a block may grow: its size in front, and what liblz4 wants to have room for."""
-_LZ4_START: Final = lz4_start()
+_LZ4_STARTS: Final = {size: lz4_start(size) for size in (LZ4_BLOCK, LZ4_LONG_BLOCK)}
 
 LZ4_MAX_LEVEL: Final = 12
 """Where liblz4 ends; Kafka's 13 to 17 mean the same there."""
@@ -209,7 +211,7 @@ def _snappy_block(data: memoryview, limit: int) -> bytes:
 
 
 def _lz4_compress(data: Buffer, level: int) -> bytes:
-    """A frame of independent 64 KiB blocks; Kafka's default level, 9, is its fast compressor."""
+    """A frame of independent blocks; Kafka's default level, 9, is its fast compressor."""
     if level == DEFAULT_LZ4_LEVEL:
         return _lz4_compress_fast(data)
     effort = min(level, LZ4_MAX_LEVEL)
@@ -221,13 +223,14 @@ def _lz4_compress(data: Buffer, level: int) -> bytes:
 def _lz4_compress_fast(data: Buffer) -> bytes:
     """Block by block: unlike a stream's, this work leaves Python's lock to other threads."""
     with memoryview(data) as view:
-        count = len(view) // LZ4_BLOCK + 1
-        out = bytearray(len(_LZ4_START) + len(view) + count * LZ4_BLOCK_MORE + len(LZ4_END))
-        out[: len(_LZ4_START)] = _LZ4_START
-        pos = len(_LZ4_START)
+        step = LZ4_BLOCK if len(view) < LZ4_LONG_BLOCK else LZ4_LONG_BLOCK
+        header, count = _LZ4_STARTS[step], len(view) // step + 1
+        pos = len(header)
+        out = bytearray(pos + len(view) + count * LZ4_BLOCK_MORE + len(LZ4_END))
+        out[:pos] = header
         with memoryview(out) as room:
-            for start in range(0, len(view), LZ4_BLOCK):
-                block = view[start : start + LZ4_BLOCK]
+            for start in range(0, len(view), step):
+                block = view[start : start + step]
                 size = len(block)
                 packed = cramjam.lz4.compress_block_into(block, room[pos + 4 :], store_size=False)
                 if packed < size:

@@ -67,9 +67,12 @@ def lz4_extent(data: memoryview) -> tuple[int, int]:
     return pos + 4 + (4 if flags & _LZ4_CONTENT_CHECKSUM else 0), bound
 
 
-def lz4_start() -> bytes:
-    """What begins a frame of independent blocks of up to 64 KiB, without checksums."""
-    return with_lz4_header_checksum(_LZ4_HEADER.pack(LZ4_MAGIC, _LZ4_FIXED_FLAGS, 4 << 4) + b"\0")
+def lz4_start(block_bytes: int) -> bytes:
+    """What begins a frame of independent blocks without checksums; `block_bytes`: 64 KiB, 256 KiB,
+    1 MiB or 4 MiB."""
+    descriptor = (block_bytes.bit_length() - 9) // 2 << 4
+    header = _LZ4_HEADER.pack(LZ4_MAGIC, _LZ4_FIXED_FLAGS, descriptor)
+    return with_lz4_header_checksum(header + b"\0")
 
 
 def zstd_extent(data: memoryview, limit: int) -> tuple[Buffer, int]:

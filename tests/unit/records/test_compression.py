@@ -12,6 +12,7 @@ import pytest
 from barnabas.records.compression import (
     GZIP_STEP,
     LZ4_BLOCK,
+    LZ4_LONG_BLOCK,
     XERIAL_MAGIC,
     Codec,
     compress,
@@ -180,7 +181,14 @@ def streamed_lz4(data: bytes, *, checksum: bool = False) -> bytes:
     return bytes(stream.finish())
 
 
-@pytest.mark.parametrize("size", [1, LZ4_BLOCK - 1, LZ4_BLOCK, LZ4_BLOCK + 1, 12 * LZ4_BLOCK + 345])
+@pytest.mark.parametrize(
+    "size",
+    [
+        1,
+        *(block + more for block in (LZ4_BLOCK, LZ4_LONG_BLOCK) for more in (-1, 0, 1)),
+        12 * LZ4_BLOCK + 345,
+    ],
+)
 def test_lz4_frames_are_what_others_read_and_write(seed: int, size: int) -> None:
     for data in (Random(seed).randbytes(size), bytes(size), (TEXT * 20)[:size]):
         whole = bytearray(size + 1)

@@ -25,7 +25,7 @@ from barnabas.client.producer.deliveries import (
 )
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.settings import ProducerSettings
-from barnabas.host import open_ports
+from barnabas.host import compressing_threads, open_ports
 from barnabas.host.background import Latch, Lock, LoopThread
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
@@ -161,7 +161,7 @@ class Engine:
             raise
 
     async def _start(self) -> None:
-        self._ports = open_ports(asyncio.get_running_loop())
+        self._ports = open_ports(asyncio.get_running_loop(), disk_threads=compressing_threads())
         self._cluster = Cluster(self._ports, self._settings.addresses, self._settings.client)
         try:
             await self._cluster.__aenter__()

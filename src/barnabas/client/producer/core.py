@@ -137,6 +137,17 @@ class ProducerCore:
         """Whatever is gathered goes out now, without lingering."""
         self.records.close_all()
 
+    def close_lingered(self, now: int) -> None:
+        """Close the batches that `drain` would close, so that they can be compressed before."""
+        for queue in self._active.values():
+            if queue.fresh and queue.in_flight == len(queue.sent):
+                head = queue.fresh[0]
+                if head.state is BatchState.OPEN and self._has_lingered(head, now):
+                    self.records.shut(head)
+
+    def _has_lingered(self, batch: Batch, now: int) -> bool:
+        return now >= batch.created_ms + self._config.linger_ms or self.records.full
+
     def unfinished(self) -> list[Batch]:
         """All batches whose fate is open, in no particular order; of one that was cut, the whole."""
         return [batch.root for batch in self._queued()]
@@ -212,11 +223,12 @@ class ProducerCore:
 
     def _in_turn(self) -> list[tuple[tuple[str, int], _Queue]]:
         """Partitions that have batches, starting at another one each time so that none starves."""
-        self._active = {
-            name: queue for name, queue in self._active.items() if queue.sent or queue.fresh
-        }
-        items = list(self._active.items())
-        self._turn = (self._turn + 1) % max(len(items), 1)
+        items = [(name, queue) for name, queue in self._active.items() if queue.sent or queue.fresh]
+        if len(items) < len(self._active):
+            self._active = dict(items)
+        if len(items) < 2:
+            return items
+        self._turn = (self._turn + 1) % len(items)
         return items[self._turn :] + items[: self._turn]
 
     def _next(self, queue: _Queue, now: int) -> Batch | None:
@@ -229,7 +241,7 @@ class ProducerCore:
             return None
         head = queue.fresh[0]
         if head.state is BatchState.OPEN:
-            if now < head.created_ms + self._config.linger_ms and not self.records.full:
+            if not self._has_lingered(head, now):
                 return None
             self.records.shut(head)
         if head.retry_ms > now or head.packing:

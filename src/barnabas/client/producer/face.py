@@ -24,7 +24,7 @@ from barnabas.client.producer.given import (
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
 from barnabas.client.producer.transactions import Transactions
-from barnabas.host import HostPorts, open_ports
+from barnabas.host import HostPorts, compressing_threads, open_ports
 
 
 class Producer(Configured[K, V]):
@@ -51,7 +51,7 @@ class Producer(Configured[K, V]):
         if self._sender is not None:
             raise RuntimeError("this producer runs already")
         addresses, client, config, encoder = self._settings
-        ports = open_ports(asyncio.get_running_loop())
+        ports = open_ports(asyncio.get_running_loop(), disk_threads=compressing_threads())
         cluster = Cluster(ports, addresses, client)
         try:
             await cluster.__aenter__()

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from functools import partial
 from types import TracebackType
 from typing import SupportsIndex
@@ -78,7 +77,9 @@ class Sender:
         self._parking = Parking(self._records, self._fails)
         self._failures = Failures()
         self._fatal: Exception | None = None
-        self._closed = self._pumping = False
+        self._closed = False
+        self._pumping = False
+        """What is sent meanwhile must not call for more that would overtake the rest of it."""
         self.on_batch: Callable[[Batch], None] | None = None
         """Called with every batch once its fate is known."""
 
@@ -369,17 +370,15 @@ class Sender:
         if self._closed or self._pumping:
             return
         now = self._clock.monotonic_ms()
-        if self._records.closed:
+        if self._config.compression:
+            self._core.close_lingered(now)
             closed, self._records.closed = self._records.closed, []
             self._packing.begin(closed)
-        with self._alone():
-            if self._transaction is not None and (lost := self._transaction.lost) is not None:
-                self._drop(lost)  # or flush would wait for what never leaves
-            while calls := self._core.drain(self._cluster.metadata.leader, now):
-                for node, batches in calls.items():
-                    self._dispatch(node, batches)
-                if self._config.acks:
-                    break  # an answer will ask for what is next
+        self._pumping = True
+        try:
+            self._send_due(now)
+        finally:
+            self._pumping = False
         if self._transaction is not None and self._transaction.asked:
             self._chores.start("transaction", self._register)
         if self._core.wants_identity:
@@ -394,14 +393,14 @@ class Sender:
         self._timer = None if wait is None else self._clock.call_later(wait, self._pump)
         self._records.next_look_ms = NEVER if wait is None else now + wait
 
-    @contextmanager
-    def _alone(self) -> Iterator[None]:
-        """What is sent in here must not call for more that would overtake the rest of it."""
-        self._pumping = True
-        try:
-            yield
-        finally:
-            self._pumping = False
+    def _send_due(self, now: int) -> None:
+        if self._transaction is not None and (lost := self._transaction.lost) is not None:
+            self._drop(lost)  # or flush would wait for what never leaves
+        while calls := self._core.drain(self._cluster.metadata.leader, now):
+            for node, batches in calls.items():
+                self._dispatch(node, batches)
+            if self._config.acks:
+                break  # an answer will ask for what is next
 
     def _chore_ended(self, error: BaseException | None) -> None:
         if error is not None:
@@ -480,9 +479,12 @@ class Sender:
         except ClientError as error:
             connection = error
         self._chores.over(f"connect {node}")  # who comes now needs another one
-        with self._alone():
+        self._pumping = True
+        try:
             for batches in self._unsent.pop(node):
                 if isinstance(connection, ClientError):
                     self._requests.not_sent(node, batches, connection)
                 else:
                     self._requests.send(connection, node, batches)
+        finally:
+            self._pumping = False
