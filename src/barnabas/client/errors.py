@@ -7,11 +7,12 @@ never reached a node, or its answer never reached us.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from barnabas.wire.errors import ErrorCode
 
 T = TypeVar("T")
+_CODES: Final = {code.value: code for code in ErrorCode}
 
 
 class ClientError(Exception):
@@ -69,7 +70,4 @@ def only(entries: Sequence[T], what: str) -> T:
 
 def error_code(code: int) -> ErrorCode:
     """The named code; one that is newer than this client counts as UNKNOWN_SERVER_ERROR."""
-    try:
-        return ErrorCode(code)
-    except ValueError:
-        return ErrorCode.UNKNOWN_SERVER_ERROR
+    return _CODES.get(code, ErrorCode.UNKNOWN_SERVER_ERROR)

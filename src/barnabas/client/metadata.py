@@ -55,6 +55,8 @@ class MetadataCache:
     controller: int = -1
     nodes: dict[int, NodeAddress] = field(default_factory=dict)
     topics: dict[str, TopicState] = field(default_factory=dict)
+    names: dict[bytes, str] = field(default_factory=dict)
+    """The names of `topics` by their ids, which is all that newer responses carry (KIP-516)."""
     updated_ms: int = -1
     """Monotonic time of the last update; -1 before the first."""
 
@@ -68,7 +70,10 @@ class MetadataCache:
         }
         for topic in response.topics:
             if topic.name is not None:
+                if (known := self.topics.get(topic.name)) is not None:
+                    self.names.pop(known.id, None)
                 self.topics[topic.name] = self._topic(topic, topic.name)
+                self.names[topic.topic_id] = topic.name
         self.updated_ms = now_ms
 
     def _topic(self, topic: MetadataResponseTopic, name: str) -> TopicState:

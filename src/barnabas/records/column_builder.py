@@ -41,6 +41,10 @@ _NULL: Final = b"\x01"
 _NO_HEADERS: Final = b"\0"
 _ONE_BYTE: Final = 64
 """Below this a zig-zag varint takes one byte."""
+_FEW: Final = 8
+"""Up to so many records a plain loop is done before the ways for many have begun."""
+_BASE_TIME: Final = b"\0\0"
+"""No attributes, and the timestamp of the batch."""
 
 _NEXT: Final = tuple(_NO_HEADERS + length for length in VARINTS)
 """The end of a record without headers, and the length of the next one."""
@@ -74,6 +78,9 @@ def encode_columns(
     count = first + len(values)
     tails = None if headers is None else _tails(headers)
     parts: list[bytes] = []
+    if count <= _FEW and len(runs) == 1:
+        _any(parts, values, keys, tails, _BASE_TIME, first, 1)
+        return parts
     starts = [start for start, _ in runs]
     for (start, timestamp), end in zip(runs, [*starts[1:], count], strict=True):
         time = b"\0" + encode_varint(timestamp - base)
@@ -267,6 +274,8 @@ def assemble_batch(
     if not isinstance(out, bytearray):
         out = bytearray().join(pieces)
     size = len(out)
+    for _, timestamp in runs:
+        latest = max(latest, timestamp)
     HEADER.pack_into(
         out,
         0,
@@ -278,7 +287,7 @@ def assemble_batch(
         codec | (TRANSACTIONAL_BIT if transactional else 0),
         count - 1,
         runs[0][1],
-        max(max(timestamp for _, timestamp in runs), latest),
+        latest,
         producer_id,
         producer_epoch,
         base_sequence,

@@ -48,6 +48,7 @@ def test_a_topic_made_anew_starts_over_with_its_epochs() -> None:
     cache.update(response(1, 5), 0)
     cache.update(response(2, 0, topic_id=OTHER_ID), 1)
     assert cache.leader("t", 0) == 2
+    assert cache.names == {OTHER_ID: "t"}
 
 
 def test_topics_that_are_not_mentioned_stay() -> None:

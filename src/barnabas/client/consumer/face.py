@@ -29,7 +29,6 @@ from barnabas.client.processing.processor import Processor
 from barnabas.ports import Clock
 
 T = TypeVar("T")
-FOREVER_MS = 86_400_000
 
 
 def _dismiss(opening: asyncio.Future[Running]) -> None:
@@ -59,8 +58,8 @@ class Consumer(Configured[K, V]):
     def _begin(self) -> None:
         self._running: Running | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._news = asyncio.Event()
-        self._waiting = self._stopping = False
+        self._waiters: list[asyncio.Future[None]] = []
+        self._stopping = False
         self._processor: Processor | None = None
 
     # -- life --
@@ -105,7 +104,7 @@ class Consumer(Configured[K, V]):
             self._running = None
             self._stopping = False
             await asyncio.to_thread(running.thread.stop)
-            self._news.set()
+            self._wake()
 
     async def __aenter__(self) -> Consumer[K, V]:
         return await self.start()
@@ -131,8 +130,13 @@ class Consumer(Configured[K, V]):
         processor = self._processor  # another thread takes it away
         if processor is not None:
             processor.wake()
-        if self._waiting and self._loop is not None and not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._news.set)
+        if self._waiters and self._loop is not None and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._wake)
+
+    def _wake(self) -> None:
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_result(None)
 
     async def _tell(self, what: str, partitions: list[TopicPartition]) -> None:
         """Called on the core's loop: run the listener on the application's."""
@@ -216,9 +220,15 @@ class Consumer(Configured[K, V]):
 
     async def batches(self) -> AsyncIterator[Batch]:
         """All batches as columns, for as long as the consumer runs."""
+        use_arrays()
         while self._running is not None:
-            batch = await self.get_batch(timeout_ms=FOREVER_MS)
-            if batch is not None:
+            running = self._core()
+            self._raise(running)
+            running.hand.finish()
+            batch = running.hand.take_batch()
+            if batch is None:
+                await self._wait(running, None)
+            else:
                 yield batch
 
     # -- side by side --
@@ -273,18 +283,19 @@ class Consumer(Configured[K, V]):
 
     async def _wait(self, running: Running, timeout_ms: int | None) -> None:
         """Until something is ready, or time is up."""
-        running.hand.idle()
-        self._news.clear()
-        self._waiting = True
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[None] = loop.create_future()
+        timer = None if timeout_ms is None else loop.call_later(timeout_ms / 1000, self._wake)
+        self._waiters.append(waiter)
         try:
-            # Whatever came before `_waiting` was set is seen here.
+            running.hand.idle()  # last: it wakes the core's thread, which needs Python's lock
+            # Whatever came before there was a waiter is seen here.
             if not running.engine.ready and not running.engine.errors:
-                async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
-                    await self._news.wait()
-        except TimeoutError:
-            pass
+                await waiter
         finally:
-            self._waiting = False
+            self._waiters.remove(waiter)
+            if timer is not None:
+                timer.cancel()
 
     # -- partitions --
 

@@ -309,9 +309,8 @@ class Fetcher:
         metadata = self._cluster.metadata
         for other in response.node_endpoints:
             metadata.met(other.node_id, other.host, other.port, other.rack)
-        names = {state.id: state.name for state in metadata.topics.values()}
         return {
-            (topic.topic or names.get(topic.topic_id, ""), data.partition_index): data
+            (topic.topic or metadata.names.get(topic.topic_id, ""), data.partition_index): data
             for topic in response.responses
             for data in topic.partitions
         }

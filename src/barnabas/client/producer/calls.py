@@ -49,9 +49,8 @@ def outcomes(
     batches: Sequence[Batch], response: ProduceResponse, metadata: MetadataCache
 ) -> Iterator[tuple[Batch, PartitionProduceResponse | None]]:
     """What the node says about each batch; None where it says nothing."""
-    names = {state.id: state.name for state in metadata.topics.values()}
     answers = {
-        (topic.name or names.get(topic.topic_id, ""), entry.index): entry
+        (topic.name or metadata.names.get(topic.topic_id, ""), entry.index): entry
         for topic in response.responses
         for entry in topic.partition_responses
     }

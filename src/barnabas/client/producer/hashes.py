@@ -7,24 +7,36 @@ import sys
 from array import array
 from collections import defaultdict
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
-_MASK = 0xFFFFFFFF
-_M = 0x5BD1E995
-_SEED = 0x9747B28C
-_LANE = b"\x01\0\0\0\0\0\0\0"
-_CHUNK = 1024
-_FEW = 16
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+_MASK: Final = 0xFFFFFFFF
+_M: Final = 0x5BD1E995
+_SEED: Final = 0x9747B28C
+_LANE: Final = b"\x01\0\0\0\0\0\0\0"
+_CHUNK: Final = 1024
+_FEW: Final = 16
 """Fewer keys than this of one length are hashed one by one."""
-_ONES: dict[int, int] = {}
+_ONES: Final[dict[int, int]] = {}
 """For each number of lanes up to `_CHUNK`, the integer with a 1 in each. A memo, bounded by that."""
+
+
+def _words(count: int) -> struct.Struct:
+    return struct.Struct(f"<{count}I")
+
+
+_WORDS: Final = tuple(map(_words, range(32)))
 
 
 def murmur2(data: bytes) -> int:
     """The 32-bit hash of `data` as Kafka computes it, as an unsigned integer."""
     length = len(data)
-    h = _SEED ^ length
     words = length >> 2
-    for k in struct.unpack_from(f"<{words}I", data):
+    h: i64 = _SEED ^ length  # compiled, these are machine words: no product has more than 63 bits
+    for word in (_WORDS[words] if words < len(_WORDS) else _words(words)).unpack_from(data):
+        k: i64 = word
         k = (k * _M) & _MASK
         h = ((h * _M) ^ ((k ^ (k >> 24)) * _M)) & _MASK
     if length & 3:
