@@ -252,3 +252,17 @@ def test_producers_go_on_and_transactions_end_on_a_full_node() -> None:
         assert not await write(s, 10, 2), "it was forgotten, and goes on"
 
     calm(scenario, QUICK | {PRODUCERS: "5"})
+
+
+def test_offsets_of_a_producer_without_room_get_an_error_of_a_coordinator() -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t")
+        await find(s)
+        producer = Transactor(s)
+        await producer.init()
+        assert await fill(lambda n: write(s, 10 + n), NO_ROOM)
+        assert await producer.commit_offset(1) == FULL
+        await s.sleep(RECOUNT_MS)
+        assert not await producer.commit_offset(1)
+
+    calm(scenario, QUICK | {PRODUCERS: "5"})

@@ -157,7 +157,7 @@ async def _verify(
         message.producer_id, NO_SEQUENCE, message.producer_epoch, adds, broker.clock.wall_ms()
     )
     if code:
-        raise KafkaError(ErrorCode(code))
+        raise KafkaError(client_error(ErrorCode(code)))
     if guard is not None:
         errors = await ask_coordinator(
             broker,
