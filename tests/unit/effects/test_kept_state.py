@@ -266,3 +266,21 @@ def test_offsets_of_a_producer_without_room_get_an_error_of_a_coordinator() -> N
         assert not await producer.commit_offset(1)
 
     calm(scenario, QUICK | {PRODUCERS: "5"})
+
+
+def test_some_transactions_replace_offsets_on_a_full_node() -> None:
+    group = "g" * 30_000  # there is room for one copy, and each pending offset has its own
+
+    async def scenario(s: Session) -> None:
+        await s.create("t")
+        await find(s)
+        assert not await commit(s, group)
+        producers = [Transactor(s, str(number)) for number in range(6)]
+        for each in producers:
+            await each.init()
+        assert await fill(lambda n: producers[n].commit_offset(2, group=group)) == 5
+        assert not await producers[0].end()
+        assert await producers[0].settled() == "CompleteCommit"
+        assert not await producers[5].commit_offset(3, group=group)
+
+    calm(scenario, QUICK | {OFFSETS: "1000000"})

@@ -21,6 +21,8 @@ TOPIC_BYTES: Final = 250
 GROUP_BYTES: Final = 1_500
 #: What metadata, or the id of a group with its copies, takes beyond this is excess.
 ORDINARY_BYTES: Final = 512
+#: While a shard's pending offsets take no more, those that replace one are taken on a full node, too.
+PENDING_SPARE_BYTES: Final = 512 * 1024
 
 
 class Committed:
@@ -101,6 +103,7 @@ class OffsetTable:
         self._groups: dict[str, ByTopic] = {}
         self._count = 0
         self.account = Account()
+        self._pending_total = 0
         self._names: dict[str, str] = {}
         self._ids: dict[bytes, bytes] = {}
         self._numbers: dict[int, int] = {}
@@ -180,11 +183,14 @@ class OffsetTable:
         self, group_id: str, commits: Iterable[tuple[str, int, str]], *, pending: bool
     ) -> None:
         """Raises `KafkaError` unless there is room for commits (topic, partition, metadata). One that
-        replaces an offset needs none, unless its metadata grows or it is `pending`."""
+        replaces an offset needs none, unless its metadata grows or it is `pending` among many."""
         total = excess = 0
+        replacing = pending
         for topic, partition, metadata in commits:
-            former = None if pending else self.get(group_id, topic, partition)
-            if former is None:
+            former = self.get(group_id, topic, partition)
+            if replacing and (former is None or text_bytes(metadata) > text_bytes(former.metadata)):
+                replacing = False
+            if pending or former is None:
                 size = _pending_bytes(group_id, metadata) if pending else text_bytes(metadata)
                 total += size + (PENDING_BYTES if pending else OFFSET_BYTES)
                 excess += _excess(size)
@@ -192,7 +198,7 @@ class OffsetTable:
                 size, before = text_bytes(metadata), text_bytes(former.metadata)
                 total += max(0, size - before)
                 excess += max(0, _excess(size) - _excess(before))
-        if not total:
+        if not total or (replacing and self._pending_total + total <= PENDING_SPARE_BYTES):
             return
         known = group_id in self._groups
         if not known:
@@ -215,7 +221,9 @@ class OffsetTable:
 
     def _charge_pending(self, sign: int, place: Place, committed: Committed | None) -> None:
         if committed is not None:
-            self._charge(sign, PENDING_BYTES, _pending_bytes(place[0], committed.metadata))
+            size = _pending_bytes(place[0], committed.metadata)
+            self._charge(sign, PENDING_BYTES, size)
+            self._pending_total += sign * (PENDING_BYTES + size)
 
     # -- replay ----------------------------------------------------------------------------------
 
