@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from barnabas.metadata.steps import paced
 from barnabas.server.dispatch import MessageHandler, charge, response_header, send
 from barnabas.server.handlers import QUESTIONS
 from barnabas.server.meter import Longest, Metered
@@ -124,6 +125,8 @@ class _Question:
             request.forget_frame()
             self._view = request.view
             await broker.slices.hold(message, self._held)
+        elif request.size > SMALL_ELEMENTS:  # an element may have a single byte
+            message = await paced(request.decode_in_slices(self._api.request), broker.slices.run)
         else:
             message = request.decode(self._api.request)
         result = self._handler(broker, request, message)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from typing import Final
 
 from barnabas.metadata.controller.assignments import (
     manual_partition,
@@ -35,6 +36,9 @@ from barnabas.wire.messages.create_topics_response import (
     CreatableTopicResult,
     CreateTopicsResponse,
 )
+
+#: What it counts as to check a topic and list its configs: three are decided without a wait.
+TOPIC_STEPS: Final = 7
 
 
 def create_topics(
@@ -79,6 +83,8 @@ def create_topics_in_steps(
             records += created
             check_record_count(records)  # at once: what is too large is not worked out to its end
         results.append(result)
+        for _ in range(TOPIC_STEPS):
+            yield
     for name, count in counts.items():
         if count > 1:
             results.append(_refused(name, "Duplicate topic name."))

@@ -66,7 +66,9 @@ async def handle(
         allowed = broker.allowed.topic(request, Operation.DESCRIBE, topic.name)
         async for wanted in slices.each(topic.partitions):
             index = wanted.partition_index
-            answers = topics.setdefault(topic.name, table(len(topic.partitions)))
+            answers = topics.get(topic.name)
+            if answers is None:
+                answers = topics[topic.name] = table(len(topic.partitions))
             if not known:
                 answer = _error(index, ErrorCode.UNKNOWN_SERVER_ERROR)
             elif not allowed:
