@@ -9,7 +9,7 @@ node that comes back ask for all topics at once; one encoding serves them, and c
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Hashable
 from functools import partial
 from struct import Struct
@@ -21,6 +21,7 @@ from barnabas.wire.limits import SLICE
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
+    from barnabas.server.outbox import Outbox
     from barnabas.server.request import Payload, Request
 
 _CORRELATION: Final = Struct(">i")
@@ -86,6 +87,8 @@ class LargeAnswers:
         """By their questions; who was asked for last is at the end."""
         self._served: dict[str, int] = {}
         """Addresses of clients, and how many answers had been made when theirs was."""
+        self._takers: OrderedDict[Outbox, None] = OrderedDict()
+        """Of clients that may not have taken their answers yet."""
         self._count = 0
         self._looks = False
 
@@ -107,7 +110,25 @@ class LargeAnswers:
     @property
     def busy(self) -> bool:
         """Whether a large answer would have to wait."""
-        return self._making is not None or bool(self._waiting) or self._broker.memory.answers_wait
+        return self._making is not None or bool(self._waiting) or self._lacks_room()
+
+    def _lacks_room(self) -> bool:
+        """Consumers on a slow network can fill the room for answers for hours: then the gate gives out
+        an answer whenever its earlier ones are taken."""
+        return self._broker.memory.answers_wait and any(map(_has_not_taken, self._takers))
+
+    def _given(self, request: Request) -> None:
+        outbox = request.connection.outbox
+        outbox.gated = True
+        for _ in range(min(len(self._takers), 2)):  # more are looked at than come
+            oldest, _ = self._takers.popitem(last=False)
+            if _has_not_taken(oldest):
+                self._takers[oldest] = None
+        self._takers[outbox] = None
+
+    def _share(self, request: Request, body: Body) -> None:
+        request.respond(Common(request, body))
+        self._given(request)
 
     def claim(self, request: Request) -> bool:
         """As `begin`, if that needs no wait; whether it is the request's turn."""
@@ -124,7 +145,7 @@ class LargeAnswers:
         body = self._kept.pop(question, None)
         if body is not None and _serves(body, asked):
             self._kept[question] = body
-            request.respond(Common(request, body))
+            self._share(request, body)
             return False
         self._waiting.append(asked)
         if request.size > UNCOUNTED_BYTES:
@@ -146,13 +167,14 @@ class LargeAnswers:
         for asked in self._waiting:
             if _serves(body, asked) and not asked.granted.done():
                 asked.granted.set_result(False)
-                self._broker.crowd.add(partial(asked.request.respond, Common(asked.request, body)))
+                self._broker.crowd.add(partial(self._share, asked.request, body))
         return Common(request, body)
 
     def end(self, request: Request) -> None:
         """The elements of the answer are gone, if it was a large one."""
         if self._is_making(request):
             self._making = None
+            self._given(request)
             self._go_on()
 
     def _is_making(self, request: Request) -> bool:
@@ -198,7 +220,7 @@ class LargeAnswers:
             if connection.gone or (connection.ended and each.since_ms < patient_ms):
                 each.granted.set_result(False)
                 connection.close()
-        if self._making is None and not self._broker.memory.answers_wait:
+        if self._making is None and not self._lacks_room():
             self._choose([each for each in waiting if not each.granted.done()])
         if waiting and not self._looks:
             self._looks = True
@@ -229,6 +251,10 @@ class LargeAnswers:
         """See who is gone, and what was taken."""
         self._looks = False
         self._go_on()
+
+
+def _has_not_taken(outbox: Outbox) -> bool:
+    return outbox.gated and outbox.holds
 
 
 def _serves(body: Body, asked: Asked) -> bool:

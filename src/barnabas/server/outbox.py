@@ -45,6 +45,7 @@ class Outbox:
         "_watched",
         "blocked",
         "done",
+        "gated",
         "large",
         "meter",
         "room",
@@ -71,6 +72,8 @@ class Outbox:
         self.transport: Transport | None = None
         #: The client does not read.
         self.blocked = False
+        #: What it `holds` may be an answer that came through a gate (`large_answers.py`).
+        self.gated = False
         #: What was answered since the last flush.
         self.done: list[Request] = []
         #: The connection's share of the loop's time, while somebody has a quota on that.
@@ -99,19 +102,25 @@ class Outbox:
         """Whether clients that do not read hold all the memory that answers may have."""
         return self._memory.answers_full
 
+    @property
+    def holds(self) -> bool:
+        """Whether the node keeps bytes for the client."""
+        transport = self.transport
+        return transport is not None and bool(self._out or transport.get_write_buffer_size())
+
     def look(self) -> None:
         """See whether the client has taken the last large answer, and give it room for more."""
         if self._out:
             return  # it has not even left
-        transport = self.transport
-        if self._unsent and transport is not None and not transport.get_write_buffer_size():
+        if (self._unsent or self.gated) and not self.holds:
             # A fast reader takes a hundred megabytes before `_recount` looks again.
             self._blocked_tick = self._context.tick
+            self.gated = False
             self._settle(0)
         room, self.large = self.large * FETCH_GROWTH, 0
         if room <= self.room and self._spared > 1:
             self._spared -= 1
-        elif transport is not None and transport.unacknowledged():
+        elif self.transport is not None and self.transport.unacknowledged():
             self.room = FETCH_FIRST_BYTES
             self._spared = 0
         else:

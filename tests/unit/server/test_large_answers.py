@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from barnabas.server.handlers.describe_configs import FEW
-from barnabas.server.large_answers import KEPT_MS, Body, Common, LargeAnswers
+from barnabas.server.large_answers import GATE_OF, KEPT_MS, Body, Common, LargeAnswers
 from barnabas.server.limits import RECOUNT_MS, UNSENT_BYTES, UNSENT_NOTED_BYTES
 from barnabas.server.request import Request
 from barnabas.wire.apis import API
@@ -149,13 +149,25 @@ def test_so_are_other_large_answers(question: Message, monkeypatch: pytest.Monke
     calm(scenario)
 
 
+def leave_answers_unread(s: Session) -> None:
+    """A client has an answer from each gate, and `UNSENT_BYTES` wait in all."""
+    connection = Server().connection
+    for api_key in (0, *GATE_OF):
+        request = Request(connection, bytearray(), api_key, 0, 1, 0)
+        gate = s.broker.gate(request)
+        assert gate.claim(request)
+        connection.outbox.add(b"unread")
+        gate.end(request)
+    s.broker.memory.unsent += UNSENT_BYTES
+
+
 def test_nothing_is_made_while_clients_do_not_read_nor_for_who_is_gone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(s: Session) -> None:
         await make_topic(s)
         made = Made(monkeypatch)
-        s.broker.memory.unsent += UNSENT_BYTES
+        leave_answers_unread(s)
         gone = await connect(s.host.ports, s.node.host.address, PORT, timeout_ms=60_000)
         asked = asyncio.ensure_future(gone.request(ALL, MetadataResponse))
         stays = asyncio.ensure_future(s.ask(MetadataRequest([]), MetadataResponse))

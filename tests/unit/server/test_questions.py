@@ -27,6 +27,7 @@ from barnabas.wire.messages.offset_commit_request import (
 from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestTopic
 from tests.sim.node_host import PORT, connect
 from tests.unit.server.calm import Session, calm
+from tests.unit.server.test_large_answers import leave_answers_unread
 
 MANY = SMALL_ELEMENTS + 100
 
@@ -42,7 +43,7 @@ async def ask(s: Session, question: Message, version: int | None = None) -> Any:
 
 async def held_back(s: Session, question: Message, version: int | None = None) -> Any:
     """Its answer, which does not come while clients do not read; small ones do."""
-    s.broker.memory.unsent += UNSENT_BYTES
+    leave_answers_unread(s)
     asked = asyncio.ensure_future(ask(s, question, version))
     await s.sleep(10 * RECOUNT_MS)
     await ask(s, DescribeGroupsRequest(["small"]))
@@ -102,6 +103,18 @@ def test_all_of_many_offsets_are_told() -> None:
     calm(scenario)
 
 
+def test_slow_consumers_keep_nobody_from_their_offsets() -> None:
+    async def scenario(s: Session) -> None:
+        await commit(s, MANY, "")
+        s.broker.memory.unsent += UNSENT_BYTES
+        answers = await asyncio.gather(
+            *(ask(s, OffsetFetchRequest("g", None), 7) for _ in range(3))
+        )
+        assert [len(each.topics[0].partitions) for each in answers] == [MANY] * 3
+
+    calm(scenario)
+
+
 def test_long_metadata_is_told_once() -> None:
     async def scenario(s: Session) -> None:
         await commit(s, 2, "m" * 4_000)
@@ -117,7 +130,7 @@ def test_frames_that_wait_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_answers, "WAITING_BYTES", 60_000)
 
     async def scenario(s: Session) -> None:
-        s.broker.memory.unsent += UNSENT_BYTES
+        leave_answers_unread(s)
         question = DescribeGroupsRequest(["g" * 30_000])
         asked = asyncio.gather(*(ask(s, question) for _ in range(4)), return_exceptions=True)
         await s.sleep(10 * RECOUNT_MS)

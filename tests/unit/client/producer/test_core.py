@@ -455,16 +455,6 @@ def test_without_idempotence_no_identity_and_plain_repetition() -> None:
     assert batch.error is None
 
 
-def test_a_batch_that_has_lingered_can_be_compressed_before_it_is_sent() -> None:
-    rig = Rig(ProducerConfig(batch_size=200, linger_ms=5, compression=Codec.LZ4))
-    batch = rig.add()
-    rig.core.close_lingered(4)
-    assert rig.core.records.closed == []
-    rig.core.close_lingered(5)
-    assert rig.core.records.closed == [batch]
-    assert batch.data is None
-
-
 @pytest.mark.parametrize("works", [True, False])
 def test_a_batch_waits_while_another_thread_compresses_it(works: bool) -> None:
     rig = Rig(ProducerConfig(batch_size=200, linger_ms=5, compression=Codec.LZ4))

@@ -9,6 +9,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.batches import Batch, BatchState
 from barnabas.client.producer.packing import PACKED_BYTES, Packing
 from barnabas.records.compression import Codec, decompress
+from tests.unit.client.producer.test_core import Rig
 
 Job = tuple[Callable[[], bytes], Callable[[Any, Any], None]]
 
@@ -93,3 +94,13 @@ def test_nothing_is_compressed_that_was_given_up_meanwhile() -> None:
     batch.finish(RuntimeError("over"))
     assert desk.run() == [b""]
     assert batch.packed is None
+
+
+def test_a_batch_that_has_lingered_can_be_compressed_before_it_is_sent() -> None:
+    rig = Rig(ProducerConfig(batch_size=200, linger_ms=5, compression=Codec.LZ4))
+    batch = rig.add()
+    rig.core.close_lingered(4)
+    assert rig.core.records.closed == []
+    rig.core.close_lingered(5)
+    assert rig.core.records.closed == [batch]
+    assert batch.data is None
