@@ -6,21 +6,41 @@ from functools import lru_cache
 from typing import Final
 
 _UNITS: Final = "utf-16-be"
+#: Up to so many characters a plain loop is quicker.
+_SHORT: Final = 64
 
 
-# Names may have 32,767 characters, which take milliseconds, and come again with each request.
+# Names may have 32,767 characters, and come again with each request.
 @lru_cache(maxsize=128)
 def java_hash(text: str) -> int:
     """`String.hashCode` of Java: over UTF-16 code units, a signed 32-bit number."""
     value = 0
-    if text.isascii():
+    if len(text) <= _SHORT and text.isascii():
         for byte in text.encode():
             value = (31 * value + byte) & 0xFFFFFFFF
     else:
-        units = text.encode(_UNITS, "surrogatepass")
-        for at in range(0, len(units), 2):
-            value = (31 * value + (units[at] << 8 | units[at + 1])) & 0xFFFFFFFF
+        value = _folded(text.encode(_UNITS, "surrogatepass"))
     return value - (1 << 32) if value >= 1 << 31 else value
+
+
+def _folded(units: bytes) -> int:
+    """The unsigned hash without a loop over characters, which would take milliseconds.
+
+    One large integer serves as a vector of 64-bit lanes. Each lane gets the hash of its four units;
+    then the upper half is folded onto the lower, by hash(a + b) = hash(a) * 31 ** len(b) + hash(b).
+    """
+    lanes = (len(units) + 7) // 8
+    ones = int.from_bytes((1).to_bytes(8, "big") * lanes, "big")
+    low_16, low_32 = ones * 0xFFFF, ones * 0xFFFFFFFF
+    whole = int.from_bytes(units, "big")
+    value = 0
+    for shift in (48, 32, 16, 0):
+        value = 31 * value + (whole >> shift & low_16)
+    while lanes > 1:
+        lanes = (lanes + 1) // 2
+        upper, lower = value >> 64 * lanes, value & ((1 << 64 * lanes) - 1)
+        value = (upper * pow(31, 4 * lanes, 1 << 32) + lower) & low_32
+    return value
 
 
 def partition_for(name: str, partitions: int) -> int:

@@ -32,3 +32,12 @@ def test_the_absolute_value_is_taken_not_a_mask() -> None:
 
 def test_the_smallest_hash_has_no_absolute_value() -> None:
     assert partition_for("polygenelubricants", 50) == 0
+
+
+@pytest.mark.parametrize("alphabet", ["abcdefg", "\uffff", "\0a\ud800ü\uffff"], ids=ascii)
+def test_names_of_any_length_hash_as_defined(alphabet: str) -> None:
+    text, value = (alphabet * 32_767)[:32_767], 0
+    for length, character in enumerate(text, 1):
+        value = (31 * value + ord(character)) % (1 << 32)
+        if length < 300 or length > 32_750:
+            assert java_hash(text[:length]) % (1 << 32) == value
