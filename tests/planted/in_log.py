@@ -345,17 +345,17 @@ BUGS = (
     Bug(
         "partition deleted at once",
         "A partition's files are removed without the rename that makes it atomic.",
-        "log/manager.py",
-        "self.disk.rename(path, target)\n            self.disk.sync_dir(home.path)",
-        "self.disk.remove_tree(path)",
+        "log/renames.py",
+        "self._disk.rename(path, target)\n            self._disk.sync_dir(home)",
+        "self._disk.remove_tree(path)",
         (MANAGER + "test_deletion_renames_now_and_removes_later",),
     ),
     Bug(
         "rename of a partition not synced",
         "The rename of a deleted partition is not made durable.",
-        "log/manager.py",
-        "self.disk.rename(path, target)\n            self.disk.sync_dir(home.path)",
-        "self.disk.rename(path, target)",
+        "log/renames.py",
+        "self._disk.rename(path, target)\n            self._disk.sync_dir(home)",
+        "self._disk.rename(path, target)",
         (MANAGER + "test_what_was_deleted_does_not_come_back_after_a_power_cut",),
     ),
     Bug(

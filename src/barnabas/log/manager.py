@@ -18,6 +18,7 @@ from barnabas.log.files import DEFAULT_LIMIT, FilePool
 from barnabas.log.log import Log
 from barnabas.log.making import make_partitions, new_log
 from barnabas.log.recovery import DAY_MS, open_log
+from barnabas.log.renames import Renames
 from barnabas.log.truncation import end_below, restart_at, truncate_to
 from barnabas.log.writer import LogWriter, Schedule
 from barnabas.ports import Clock, Disk, Executor, Random
@@ -68,6 +69,7 @@ class LogManager:
             self.pool, executor, clock, schedule=schedule, on_failure=self._failed
         )
         self.checkpoints = CheckpointWriter(self)
+        self._renames = Renames(disk, executor)
         self._on_offline = on_offline
         self.producer_expiration_ms = producer_expiration_ms
         """May change; the next look at idle producers goes by it."""
@@ -411,11 +413,7 @@ class LogManager:
         unique = self.random.bytes(16)
         target = f"{home.path}/{names.marked_name(topic, partition, unique, kind)}"
 
-        def rename() -> None:
-            self.disk.rename(path, target)
-            self.disk.sync_dir(home.path)
-
-        def renamed(_: None, error: BaseException | None) -> None:
+        def renamed(error: BaseException | None) -> None:
             if isinstance(error, OSError):
                 self.failed(home, error)
             elif kind == names.DELETE_DIR:
@@ -429,7 +427,7 @@ class LogManager:
             if log is not None:
                 for segment in log.segments:
                     segment.forget(self.pool)
-            self.executor.submit(rename, renamed)
+            self._renames.add(home.path, path, target, renamed)
 
         def forget() -> None:
             # A later partition of this name is all dirty, whatever a crash does.

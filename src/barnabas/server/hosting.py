@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -44,9 +45,12 @@ T = TypeVar("T")
 #: Partitions made by one job of the executor. Each of its threads has so many files open at once,
 #: which `host.limits` must have left them.
 PREPARE_AT_ONCE: Final = 16
-#: Such jobs, and those that rename deleted partitions, at the same time: the file system commits them
-#: together, and one thread of the executor is left to others.
+#: Such jobs at the same time: the file system commits them together, and one thread of the executor
+#: is left to others.
 JOBS: Final = 3
+#: Deleted partitions that are renamed at the same time, sharing syncs; more when no client is served.
+RENAMES: Final = 16
+RENAMES_AT_STOP: Final = 2_048
 #: New partitions whose directories a start or a stop waits for: each takes about a millisecond.
 AWAITED: Final = 256
 
@@ -69,8 +73,9 @@ class Hosting:
         """Partitions whose directories are still to be made, with topic id."""
         self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
         """Partitions whose directories are still to be renamed."""
-        self._leaving: dict[tuple[str, int], None] = {}
-        """Those of them whose turn has not come."""
+        self._leaving: OrderedDict[tuple[str, int], None] = OrderedDict()
+        """Those of them whose turn has not come. A plain dict gets slow when emptied from the front."""
+        self._renames = RENAMES
         self._jobs = 0
         """Of the executor, that make and rename them."""
         self._idle: asyncio.Future[None] | None = None
@@ -152,6 +157,7 @@ class Hosting:
     async def stop(self) -> None:
         """Finish the work on directories. Of very many new partitions most are left to the next
         start, as after a crash: nothing was written to them."""
+        self._renames = RENAMES_AT_STOP
         more = len(self._new) - AWAITED
         if more > 0:
             log.info("%s new, empty partitions get their directories at the next start", more)
@@ -168,14 +174,11 @@ class Hosting:
     def _work(self) -> None:
         """Begin the next jobs as others are done: what is used for the first time meanwhile comes in
         between, and is made on the way."""
-        while self._jobs < JOBS:
-            if self._leaving:
-                self._retire_now(next(iter(self._leaving)))
-            elif some := self._next_new():
-                self._jobs += 1
-                self._manager.prepare(some, self._job_done)
-            else:
-                break
+        while self._leaving and self._jobs < self._renames:
+            self._retire_now(next(iter(self._leaving)))
+        while self._jobs < JOBS and (some := self._next_new()):
+            self._jobs += 1
+            self._manager.prepare(some, self._job_done)
         if not self._jobs and self._idle is not None:
             self._idle.set_result(None)
             self._idle = None

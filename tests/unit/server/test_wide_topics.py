@@ -13,6 +13,7 @@ from barnabas.metadata.image import Partition
 from barnabas.metadata.steps import AT_ONCE, STEP
 from barnabas.server import hosting
 from barnabas.server.coordinators.turns import LOOKS
+from barnabas.testing.sim.disk import SimDisk
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,
@@ -21,6 +22,8 @@ from barnabas.wire.messages.create_partitions_request import (
 from barnabas.wire.messages.create_partitions_response import CreatePartitionsResponse
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
+from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest
+from barnabas.wire.messages.delete_topics_response import DeleteTopicsResponse
 from tests.unit.server.calm import Session, calm
 from tests.unit.server.test_slices import Seen
 
@@ -83,5 +86,27 @@ def test_neither_stop_nor_start_waits_for_all_directories() -> None:
         assert not (await s.produce("wide", s.batch(b"new"), index=WIDE - 2)).error_code
         await s.sleep(10_000)
         assert all(s.broker.has_files("wide", index) for index in range(WIDE))
+
+    calm(scenario)
+
+
+def test_deleted_partitions_share_syncs(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    synced, real = [], SimDisk.sync_dir
+
+    def counted(disk: SimDisk, path: str) -> None:
+        synced.append(path)
+        real(disk, path)
+
+    async def scenario(s: Session) -> None:
+        await s.create("wide", 200)
+        await s.sleep(10_000)
+        monkeypatch.setattr(SimDisk, "sync_dir", counted)
+        await s.ask(DeleteTopicsRequest(topic_names=["wide"]), DeleteTopicsResponse, 5)
+        await s.restart()
+        assert len(synced) < 100
+        assert not s.broker.has_files("wide", 199)
+        assert "stray" not in caplog.text
 
     calm(scenario)
