@@ -15,7 +15,8 @@ def _always() -> bool:
     return True
 
 
-def _never() -> bool:
+def _never(more: int) -> bool:
+    del more
     return False
 
 
@@ -23,7 +24,7 @@ class RequestContext(NamedTuple):
     """The client behind a request, and the version that it speaks.
 
     `may_describe(topic)`: whether it may know of a topic at all. `connected()`: whether it is still there.
-    `is_full()`: whether the subscriptions of all groups take the memory that they may.
+    `is_full(more)`: whether the subscriptions of all groups, and `more` bytes, exceed their memory.
     """
 
     client_id: str
@@ -31,4 +32,4 @@ class RequestContext(NamedTuple):
     api_version: int
     may_describe: Callable[[str], bool] = _anything
     connected: Callable[[], bool] = _always
-    is_full: Callable[[], bool] = _never
+    is_full: Callable[[int], bool] = _never

@@ -165,6 +165,15 @@ def test_offsets(name: str, metadata: str) -> None:
     calm(scenario, QUICK | {OFFSETS: "80000"})
 
 
+def test_a_large_offset_counts_in_full_against_the_eighth() -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t", 20)
+        await find(s)
+        assert 0 < await fill(lambda n: commit(s, "g", LONG[:1_000], n)) <= 10
+
+    calm(scenario, QUICK | {OFFSETS: "80000"})
+
+
 def test_a_refused_offset_gets_in_neither_by_repeating_nor_in_a_transaction() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")

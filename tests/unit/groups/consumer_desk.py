@@ -90,7 +90,7 @@ class ConsumerDesk(Desk):
         version = fields.pop("version", 1)
         client = fields.pop("client", "c")
         may_describe = fields.pop("may_describe", lambda _: True)
-        is_full = fields.pop("is_full", lambda: False)
+        is_full = fields.pop("is_full", lambda _: False)
         owned: Parts | None = fields.pop("owned", None)
         request = ConsumerGroupHeartbeatRequest(
             group_id=fields.pop("group", "g"),

@@ -42,10 +42,10 @@ def test_a_topic_that_is_made_later_is_found_among_them() -> None:
 def test_when_subscriptions_take_all_memory_only_those_that_are_known_are_taken() -> None:
     desk = ConsumerDesk()
     desk.settle("a", topics=NOWHERE)
-    refused = desk.start("b", NOWHERE[1:], is_full=lambda: True)
+    refused = desk.start("b", NOWHERE[1:], is_full=lambda _: True)
     assert refused.error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
-    assert desk.start("c", NOWHERE, is_full=lambda: True).error_code == ErrorCode.NONE
-    assert desk.start("d", NOWHERE[:FEW_NAMES], is_full=lambda: True).error_code == ErrorCode.NONE
+    assert desk.start("c", NOWHERE, is_full=lambda _: True).error_code == ErrorCode.NONE
+    assert desk.start("d", NOWHERE[:FEW_NAMES], is_full=lambda _: True).error_code == ErrorCode.NONE
     assert set(desk.consumers().members) == {"a", "c", "d"}
 
 
@@ -67,8 +67,15 @@ def test_members_that_read_the_same_share_the_names_after_a_load_too() -> None:
 def test_an_upgrade_is_no_way_around_the_bound_on_names() -> None:
     desk = MigrationDesk()
     desk.classic(metadata=subscription(NOWHERE))
-    assert desk.start("new", is_full=lambda: True).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert desk.start("new", is_full=lambda _: True).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
     assert len(desk.group().members) == 2
+
+
+def test_an_upgrade_counts_the_names_that_it_brings() -> None:
+    desk = MigrationDesk()
+    desk.classic(metadata=subscription(NOWHERE))
+    refused = desk.start("new", is_full=lambda more: more > MANY)
+    assert refused.error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
 
 
 def test_an_upgrade_keeps_no_made_up_partitions() -> None:

@@ -99,15 +99,18 @@ def _admit(state: GroupsState, group: ConsumerGroup, member: ConsumerMember) -> 
         state.weights.admit(group, 0, said_by(member) - said_by(former), at_least=int(unknown))
 
 
-def check_names(group: ConsumerGroup, member: ConsumerMember, context: RequestContext) -> None:
+def check_names(
+    group: ConsumerGroup, member: ConsumerMember, context: RequestContext, uncounted: int = 0
+) -> None:
     """Names that another member has take nothing, and a few no more than the member itself.
+    `uncounted`: bytes of names that the shard does not know of yet.
 
     Raises `KafkaError` GROUP_MAX_SIZE_REACHED.
     """
     if (
         len(member.names) > FEW_NAMES
         and member.subscription not in group.subscribers
-        and context.is_full()
+        and context.is_full(uncounted)
     ):
         raise KafkaError(
             ErrorCode.GROUP_MAX_SIZE_REACHED,

@@ -10,7 +10,7 @@ from barnabas.groups.classic.member import ClassicMember
 from barnabas.groups.classic.rebalance import refuse_join, refuse_sync
 from barnabas.groups.classic.timers import JoinTimer, SessionTimer, SyncTimer
 from barnabas.groups.consumer.embedded import read_assignment, read_subscription
-from barnabas.groups.consumer.group import CONSUMER, ConsumerGroup
+from barnabas.groups.consumer.group import CONSUMER, NAME_BYTES, ConsumerGroup
 from barnabas.groups.consumer.member import (
     ClassicFacts,
     ClassicProtocol,
@@ -44,7 +44,9 @@ def upgrade(
     try:
         for member in classic.members.values():
             taken = _take_over(state, group, member, protocol, classic.generation)
-            check_names(group, taken, context)
+            check_names(
+                group, taken, context, group.subscribed_bytes + len(taken.names) * NAME_BYTES
+            )
             group.put(taken)
     except ProtocolError as error:
         raise _cannot(classic, f"its members' metadata is malformed: {error}") from error

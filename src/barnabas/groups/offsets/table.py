@@ -19,7 +19,7 @@ OFFSET_BYTES: Final = 200
 PENDING_BYTES: Final = 700
 TOPIC_BYTES: Final = 250
 GROUP_BYTES: Final = 1_500
-#: What metadata, or the id of a group with its copies, takes beyond this is excess.
+#: An entry with more metadata, or a longer group id with its copies, counts as excess in full.
 ORDINARY_BYTES: Final = 512
 
 
@@ -87,7 +87,7 @@ def _shared(known: dict[T, T], value: T) -> T:
 
 
 def _excess(size: int) -> int:
-    return max(0, size - ORDINARY_BYTES)
+    return size + OFFSET_BYTES if size > ORDINARY_BYTES else 0
 
 
 def _pending_bytes(group_id: str, metadata: str) -> int:

@@ -47,6 +47,7 @@ class GroupCoordinator:
         self._broker = broker
         self._settings = group_settings(broker.config)
         topics, configs = ImageTopics(broker), GroupConfigs(broker)
+        self._configs = configs
         self.counters = GroupCounters()
         self.known = KnownRequests()
         self._given = GivenIds()
@@ -81,9 +82,10 @@ class GroupCoordinator:
         """Whether the configuration allows consumer groups."""
         return self._settings.consumer.served
 
-    def is_full(self) -> bool:
-        """Whether the subscriptions of consumer groups take the memory that they may."""
-        return sum(s.state.subscribed_bytes for s in self.runtime.shards) > SUBSCRIBED_BYTES
+    def is_full(self, more: int) -> bool:
+        """Whether the subscriptions of consumer groups, and `more` bytes, exceed their memory."""
+        used = sum(s.state.subscribed_bytes for s in self.runtime.shards)
+        return used + more > SUBSCRIBED_BYTES
 
     def run(
         self, group_id: str, ticket: RequestTicket, decide: Callable[[GroupShard, Now], Effects]
@@ -166,6 +168,7 @@ class GroupCoordinator:
         """Topics have changed, or are gone: so are the offsets in them."""
         self.runtime.publish(old, new, delta)
         if delta.configs is not None:
+            self._configs.forget(delta.configs.changed)
             self._configure()
         if delta.topics is None:
             return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Final
 
 from barnabas.groups.consumer.topics import TopicFacts
@@ -87,6 +87,12 @@ class GroupConfigs:
         if known is None or known[0] is not stored:
             known = self._known[group_id] = (stored, self._read(group_id, stored))
         return known[1]
+
+    def forget(self, changed: Iterable[tuple[int, str]]) -> None:
+        """The configs of these resources are other ones, or gone."""
+        for kind, name in changed:
+            if kind == GROUP:
+                self._known.pop(name, None)
 
     def _read(self, group_id: str, stored: Mapping[str, str]) -> Mapping[str, int]:
         found = {}
