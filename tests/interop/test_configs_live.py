@@ -156,7 +156,7 @@ class Pair:
                 return describe.describe_client_metrics(stored)
             case _:
                 one = describe.describe_broker if name else describe.describe_cluster
-                return one(self.config)
+                return list(one(self.config))
 
 
 def _theirs(row: list[Any]) -> describe.Entry:

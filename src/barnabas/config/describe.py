@@ -117,13 +117,11 @@ def _select(known: Iterable[str], also: Iterable[str], names: Sequence[str] | No
     return sorted(everything.intersection(names) if names else everything)
 
 
-def describe_broker(config: BrokerConfig, names: Sequence[str] | None = None) -> list[Entry]:
-    """The configs of this broker; `names` None or empty = all."""
+def describe_broker(config: BrokerConfig, names: Sequence[str] | None = None) -> Iterator[Entry]:
+    """The configs of this broker, one by one (all take milliseconds); `names` None or empty = all."""
     shown = [k.name for k in definitions.BROKER.values() if not k.hidden and k.dynamic != "D"]
-    return [
-        _broker_entry(config, name, _broker_synonyms(config, name))
-        for name in _select(shown, config.originals, names)
-    ]
+    for name in _select(shown, config.originals, names):
+        yield _broker_entry(config, name, _broker_synonyms(config, name))
 
 
 def describe_cluster(config: BrokerConfig, names: Sequence[str] | None = None) -> list[Entry]:

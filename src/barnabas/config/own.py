@@ -21,6 +21,7 @@ MEMBERS_BYTES: Final = "barnabas.group.members.max.bytes"
 OFFSETS_BYTES: Final = "barnabas.group.offsets.max.bytes"
 TRANSACTIONS_BYTES: Final = "barnabas.transactions.max.bytes"
 PRODUCERS_MAX: Final = "barnabas.producers.max.entries"
+CONFIGS_BYTES: Final = "barnabas.configs.max.bytes"
 
 SYNCED: Final = "synced"
 PAGE_CACHE: Final = "page-cache"
@@ -37,6 +38,7 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
             TRANSACTIONS_BYTES, "long", str(128 << 20), ("range", 1, None)
         ),
         PRODUCERS_MAX: ConfigKey(PRODUCERS_MAX, "long", "1000000", ("range", 1, None)),
+        CONFIGS_BYTES: ConfigKey(CONFIGS_BYTES, "long", str(16 << 20), ("range", 1, None)),
     }
 )
 """Node-wide: what an acknowledgement promises, how much of a produced batch is checked, where

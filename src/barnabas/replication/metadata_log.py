@@ -160,6 +160,8 @@ class MetadataLog:
         self._stopping = False
         self._opened = False
         self._deciding = asyncio.Lock()
+        self.admit: Callable[[MetadataImage, MetadataImage], None] = lambda _old, _new: None
+        """Sees what a decision would make of the image, and may refuse it with a KafkaError."""
 
     # State
 
@@ -295,6 +297,7 @@ class MetadataLog:
         for start in range(0, len(records), step or 1):
             prepared = yield from self._prepare(records[start : start + step])
             self._check_leading(epoch)
+            self.admit(self._pending_image, prepared[1])
             self._append_batch(*prepared)
         return decision.response
 

@@ -17,6 +17,7 @@ from barnabas.raft.types import Endpoint
 from barnabas.security.authorizer import Authorizer
 from barnabas.server.authorization import Authorization
 from barnabas.server.auto_creation import AutoCreation
+from barnabas.server.config_room import ConfigRoom
 from barnabas.server.coordinators.registry import Coordinators
 from barnabas.server.crowd import Crowd
 from barnabas.server.fetch_sessions import FetchSessionCache
@@ -126,6 +127,8 @@ class Broker:
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
         self.large_change = asyncio.Lock()
+        self.config_room = ConfigRoom(self)
+        metadata.admit = self.config_room.admit
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 

@@ -55,7 +55,7 @@ def test_a_value_by_a_later_synonym_counts_as_default() -> None:
     config = broker_config({"log.retention.hours": "1"})
     entry = one(describe_topic(config, {}, ["retention.ms"]))
     assert (entry.value, entry.source, entry.synonyms) == ("3600000", Source.DEFAULT, ())
-    entry = one(describe_broker(config, ["log.retention.hours"]))
+    entry = one(list(describe_broker(config, ["log.retention.hours"])))
     assert (entry.value, entry.source) == ("1", Source.STATIC_BROKER)
     assert [synonym.value for synonym in entry.synonyms] == ["1", "168"]
 
@@ -94,7 +94,7 @@ def test_a_broker_shows_what_is_set_and_hides_what_is_secret() -> None:
 
 def test_dynamic_only_configs_show_once_they_are_set() -> None:
     config = broker_config().with_dynamic({}, {"leader.replication.throttled.rate": "5"})
-    entry = one(describe_broker(config, ["leader.replication.throttled.rate"]))
+    entry = one(list(describe_broker(config, ["leader.replication.throttled.rate"])))
     assert (entry.value, entry.source, entry.read_only) == ("5", Source.DYNAMIC_BROKER, False)
 
 
@@ -113,7 +113,7 @@ def test_the_cluster_shows_only_its_own_level() -> None:
 
 
 def test_unknown_names_asked_for_are_left_out() -> None:
-    assert describe_broker(broker_config(), ["no.such.config"]) == []
+    assert list(describe_broker(broker_config(), ["no.such.config"])) == []
     assert describe_topic(broker_config(), {}, ["no.such.config"]) == []
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple, TypeAlias
 
 from barnabas.metadata.image.changes import MapDelta
+from barnabas.metadata.image.weights import weight_of
 from barnabas.metadata.record_types import ConfigRecord
 
 # Kafka's numbers of config resource types.
@@ -15,6 +16,9 @@ BROKER_LOGGER = 8
 CLIENT_METRICS = 16
 GROUP = 32
 
+UNCOUNTED_BYTES = 4096
+"""Of each topic and of the cluster's defaults, so that a full node can still create topics."""
+
 ConfigResource: TypeAlias = tuple[int, str]
 """(resource type, resource name); the empty name of BROKER is the cluster-wide default."""
 
@@ -23,6 +27,8 @@ class ConfigsImage(NamedTuple):
     """Values by resource; a resource without values is absent."""
 
     resources: Mapping[ConfigResource, Mapping[str, str]]
+    weight: int = 0
+    """Estimated bytes that count against the node's limit."""
 
     @classmethod
     def empty(cls) -> ConfigsImage:
@@ -73,16 +79,24 @@ class ConfigsDelta:
     def apply(self) -> ConfigsImage:
         """The new image."""
         resources: MapDelta[ConfigResource, Mapping[str, str]] = MapDelta(self.image.resources)
+        weight = self.image.weight
         for resource, delta in self.changed.items():
             values = delta.apply()
+            weight += _weight(resource, values) - _weight(resource, delta.base)
             if values:
                 resources.put(resource, values)
             else:
                 resources.remove(resource)
-        return ConfigsImage(resources.apply())
+        return ConfigsImage(resources.apply(), weight)
 
     def _resource(self, resource: ConfigResource) -> MapDelta[str, str]:
         delta = self.changed.get(resource)
         if delta is None:
             delta = self.changed[resource] = MapDelta(self.image.resources.get(resource, {}))
         return delta
+
+
+def _weight(resource: ConfigResource, values: Mapping[str, str]) -> int:
+    if resource[0] == TOPIC or resource == (BROKER, ""):
+        return max(0, weight_of("", values) - UNCOUNTED_BYTES)
+    return weight_of(resource[1], values)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from barnabas.metadata.image.changes import MapDelta
+from barnabas.metadata.image.weights import weight_of
 from barnabas.metadata.record_types import ClientQuotaRecord
 from barnabas.metadata.records.client_quota_record import EntityData
 from barnabas.quotas.keys import QuotaEntity
@@ -15,6 +16,8 @@ class ClientQuotasImage(NamedTuple):
     """Quota values by entity, then by key (`producer_byte_rate`, ...)."""
 
     entities: Mapping[QuotaEntity, Mapping[str, float]]
+    weight: int = 0
+    """Estimated bytes that count against the node's limit."""
 
     @classmethod
     def empty(cls) -> ClientQuotasImage:
@@ -57,10 +60,13 @@ class ClientQuotasDelta:
     def apply(self) -> ClientQuotasImage:
         """The new image."""
         entities: MapDelta[QuotaEntity, Mapping[str, float]] = MapDelta(self.image.entities)
+        weight = self.image.weight
         for entity, delta in self.changed.items():
             quotas = delta.apply()
+            names = "".join(name or "" for _, name in entity)
+            weight += weight_of(names, quotas) - weight_of(names, delta.base)
             if quotas:
                 entities.put(entity, quotas)
             else:
                 entities.remove(entity)
-        return ClientQuotasImage(entities.apply())
+        return ClientQuotasImage(entities.apply(), weight)

@@ -2,17 +2,18 @@
 
 v1 synonyms; v3 type and documentation; v4 flexible. Per resource: UNKNOWN_TOPIC_OR_PARTITION,
 INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (another broker, unknown type), TOPIC_AUTHORIZATION_FAILED,
-CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED. Documentation is a line of ours for what
-works, null for the rest.
+CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, THROTTLING_QUOTA_EXCEEDED (see
+`EXTRA_BYTES`). Documentation is a line of ours for what works, null for the rest.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, MutableMapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.config import describe
+from barnabas.coordinator.allowance import text_bytes
 from barnabas.metadata.controller.topic_names import check_topic_name
 from barnabas.metadata.image.configs import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.security.operations import Operation
@@ -40,6 +41,13 @@ if TYPE_CHECKING:
 FEW: Final = 10
 #: Described configs that are remembered while one answer is made.
 SHARED: Final = 1_000
+#: What one answer may say beyond describing each topic and each configured resource once. Any name
+#: is a group with default configs, and a resource can be named again with other keys.
+EXTRA_BYTES: Final = 8 << 20
+#: What a config or a synonym takes beside its texts.
+ENTRY_BYTES: Final = 16
+#: Configs of a broker that are worked out without a look at the clock.
+BROKER_AT_ONCE: Final = 4
 
 UNSET_MESSAGE: Final = ""
 """What Kafka leaves in the field when it sets no message: the default of the schema, not null."""
@@ -70,13 +78,37 @@ async def handle(
         return None
     # Most configs are the same for all resources: one object for each.
     result = lru_cache(SHARED)(_result)
-    # A topic takes half a millisecond, a broker five.
-    results = [
-        await _describe(broker, request, message, resource, result)
-        async for resource in slices.each(distinct.values(), at_once=1)
-    ]
+    results = []
+    told: MutableMapping[tuple[int, str], None] = table(len(distinct))
+    room = EXTRA_BYTES
+    # A topic takes half a millisecond.
+    async for resource in slices.each(distinct.values(), at_once=1):
+        key = resource.resource_type, resource.resource_name
+        extra = key in told or not _is_bounded(broker, *key)
+        if extra and room <= 0:
+            broker.config_room.large_answers.note()
+            code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
+            results.append(DescribeConfigsResult(code, "Ask for fewer resources at once.", *key))
+            continue
+        results.append(await _describe(broker, request, message, resource, result))
+        if extra:
+            room -= sum(map(_size, results[-1].configs))
+        else:
+            told[key] = None
+    await slices.drop(told)
     await slices.drop(distinct)
     return DescribeConfigsResponse(results=results)
+
+
+def _is_bounded(broker: Broker, kind: int, name: str) -> bool:
+    """Whether it has configs to show only if the node keeps something of it."""
+    return kind == TOPIC or (kind, name) in broker.image.configs.resources
+
+
+def _size(config: DescribeConfigsResourceResult) -> int:
+    own = ENTRY_BYTES + len(config.name) + text_bytes(config.value or "")
+    others = sum(ENTRY_BYTES + len(s.name) + text_bytes(s.value or "") for s in config.synonyms)
+    return own + others + len(config.documentation or "")
 
 
 def _is_whole_node(resource: DescribeConfigsResource) -> bool:
@@ -102,14 +134,15 @@ async def _describe(
         return DescribeConfigsResult(refused.code, said, kind, name)
     texts = _texts(kind) if message.include_documentation else {}
     none = "" if kind == BROKER_LOGGER else None  # Kafka leaves that one at its default
+    at_once = BROKER_AT_ONCE if kind == BROKER else 2 * SLICE
     configs = [
         result(entry, message.include_synonyms, texts.get(entry.name, none))
-        async for entry in broker.slices.each(entries, at_once=2 * SLICE)
+        async for entry in broker.slices.each(entries, at_once=at_once)
     ]
     return DescribeConfigsResult(ErrorCode.NONE, UNSET_MESSAGE, kind, name, configs)
 
 
-def _entries(broker: Broker, resource: DescribeConfigsResource) -> Sequence[describe.Entry]:
+def _entries(broker: Broker, resource: DescribeConfigsResource) -> Iterable[describe.Entry]:
     name, keys = resource.resource_name, resource.configuration_keys
     configs = broker.image.configs
     match resource.resource_type:

@@ -1,0 +1,21 @@
+"""Estimates of the memory that configs and quotas take."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+OWNER_BYTES: Final = 400
+OBJECT_BYTES: Final = 50
+
+
+def weight_of(owner: str, values: Mapping[str, object]) -> int:
+    """Bytes for the values of a resource or entity. A snapshot repeats its name with each."""
+    if not values:
+        return 0
+    return OWNER_BYTES + sum(_size(owner) + _size(k) + _size(v) for k, v in values.items())
+
+
+def _size(value: object) -> int:
+    text = value if isinstance(value, str) else ""
+    return OBJECT_BYTES + len(text) * (1 if text.isascii() else 4)
