@@ -24,15 +24,13 @@ from barnabas.wire.primitives import read_uvarint
 _Pairs = NDArray[np.uint16]
 
 
-def _steps() -> array[int]:
-    """For the first two bytes of a record: how far the next one is; 0 when its length has more."""
-    pair = np.arange(1 << 16)
-    wide = (pair >> 7) & 1
-    length = (pair & 0x7F | ((pair >> 1) & 0x3F80) * wide) >> 1
-    return array("H", np.where(pair & 0x8080 == 0x8080, 0, length + 1 + wide).tolist())
-
-
-_STEPS: Final = _steps()
+_ALL: Final = np.arange(1 << 16, dtype=np.uint16)
+_WIDTHS: Final = np.where(_ALL & 0x8080 == 0x8080, 0, 1 + (_ALL >> 7 & 1)).astype(np.uint8)
+"""By the first two bytes of a varint: how many it has; 0 for more than these."""
+_NUMBERS: Final = _ALL & 0x7F | (_ALL >> 1 & 0x3F80) * (_ALL >> 7 & 1)
+"""And what they say."""
+_STEPS: Final = array("H", np.where(_WIDTHS, (_NUMBERS >> 1) + _WIDTHS, 0).tolist())
+"""By the first two bytes of a record: how far the next one is; 0 when its length has more."""
 _PAIR: Final = Struct("<H")
 
 
@@ -168,7 +166,7 @@ def _field(raw: Bytes, pairs: _Pairs, at: Integers) -> tuple[Field, Integers]:
     size, at = _varints(raw, pairs, at, 32)
     sizes = size.view(np.int64) >> 1
     odd = (size & 1).view(np.int64)
-    if not odd.any():
+    if not np.count_nonzero(odd):
         return Field(at, sizes, False), at + sizes
     return Field(at, np.where(odd, -1, sizes), True), at + np.where(odd, 0, sizes)
 
@@ -178,13 +176,12 @@ def _varints(
 ) -> tuple[NDArray[np.uint64], Integers]:
     """The unsigned varint at each place, of at most `bits`, and the place behind it."""
     pair = pairs[at]
-    low = pair & 0x7F
-    wide = (pair >> 7) & 1
-    if not wide.any():
-        return low.astype(np.uint64), at + 1
-    found = (low | ((pair >> 1) & 0x3F80) * wide).astype(np.uint64)
-    at = at + 1 + wide
-    more = np.flatnonzero((pair & 0x8080) == 0x8080)
+    found, widths = _NUMBERS.take(pair).astype(np.uint64), _WIDTHS.take(pair)
+    at = at + widths
+    if np.count_nonzero(widths) == len(widths):
+        return found, at
+    more = np.flatnonzero(widths == 0)
+    at[more] += 2
     shift = 14
     while len(more):
         place = at[more]
