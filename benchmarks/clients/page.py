@@ -10,9 +10,8 @@ from typing import NamedTuple
 from benchmarks.clients import consuming, producing
 from benchmarks.clients.measure import Samples
 from benchmarks.clients.memory import CONFIGURED
-from benchmarks.clients.scenes import SCENES, Scene
-from benchmarks.report import HERE, machine, number
-from benchmarks.targets import commit
+from benchmarks.clients.scenes import BATCH_BYTES, LINGER_MS, SCENES, Scene
+from benchmarks.report import HERE, machine, measured, number
 
 TITLE = "## Clients for Python"
 MEMORY_GOAL = 1.5
@@ -109,11 +108,11 @@ def write(samples: Samples, rounds: int, say: Callable[[str], None]) -> None:
 
 {TITLE}
 
-Written on {today} ({commit()}; `make bench ARGS=--clients` writes this section alone): one node of
+Written on {today} for {measured()} (`make bench ARGS=--clients` writes this section alone): one node of
 ours in page-cache mode for all clients, in one run on
 {machine()}; the node ran on the same cores.
 Medians of alternating rounds ({rounds}). Each client has one process and its best settings: acks=all,
-idempotent, batches of 256 KiB, linger 5 ms, uvloop where it runs on asyncio. One event in ten has a
+idempotent, batches of {BATCH_BYTES >> 10} KiB, linger {LINGER_MS} ms, uvloop where it runs on asyncio. One event in ten has a
 header; lz4 halves the values.
 
 {summary}
