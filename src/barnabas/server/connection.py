@@ -106,6 +106,7 @@ class Connection(Framing):
         self._closed = True
         self.outbox.clear()
         if self._left:
+            self._frame_done()  # it will never be whole
             self._drain_backlog()
             self._context.clock.call_later(MEMBER_GONE_MS, self._let_go)
         else:

@@ -220,6 +220,7 @@ class LargeAnswers:
             if connection.gone or (connection.ended and each.since_ms < patient_ms):
                 each.granted.set_result(False)
                 connection.close()
+                each.request.no_response()  # what was sent behind it holds memory until then
         if self._making is None and not self._lacks_room():
             self._choose([each for each in waiting if not each.granted.done()])
         if waiting and not self._looks:

@@ -27,7 +27,7 @@ from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataReq
 from barnabas.wire.messages.metadata_response import MetadataResponse
 from tests.sim.node_host import PORT, connect
 from tests.unit.server.calm import Session, calm
-from tests.unit.server.test_connection import Server
+from tests.unit.server.test_connection import METADATA, Server, frame
 from tests.unit.server.test_slices import MOST, Seen
 
 PARTITIONS = 2 * MOST
@@ -181,6 +181,19 @@ def test_nothing_is_made_while_clients_do_not_read_nor_for_who_is_gone(
         assert made.total == 0
         assert len((await s.ask(ALL, MetadataResponse)).topics) == 1
         assert made.total == 1
+
+    calm(scenario)
+
+
+def test_what_a_client_that_is_gone_had_sent_behind_its_question_is_let_go() -> None:
+    async def scenario(s: Session) -> None:
+        desk = Server()
+        desk.answer_at_once = False
+        desk.feed(frame(METADATA, 1) + frame(METADATA, 2))
+        desk.connection.connection_lost(None)
+        assert desk.memory.used
+        assert not await s.broker.gate(desk.parked[0]).begin(desk.parked[0], None)
+        assert desk.memory.used == 0
 
     calm(scenario)
 

@@ -64,6 +64,16 @@ def starving(server: Server) -> Server:
     return server
 
 
+def test_the_half_frame_of_a_client_that_left_requests_behind_is_given_back() -> None:
+    server = Server()
+    server.answer_at_once = False
+    server.feed(frame(METADATA, 1) + frame(METADATA, 2) + large_frame(3)[:50_000])
+    server.connection.connection_lost(None)
+    server.parked.pop().respond(b"")
+    server.settle()
+    assert server.memory.used == 0
+
+
 def test_what_arrived_is_counted_and_given_back() -> None:
     server = Server()
     data = large_frame(1)
