@@ -37,11 +37,9 @@ log = logging.getLogger("barnabas.server")
 _PREFIX: Final = Struct(">hhi")
 PRODUCE: Final = 0
 _QUESTION: Final = re.compile(r"^(Describe|Fetch|Find|List|Metadata|OffsetF)|Describe$")
-#: What a client asks for itself alone: nothing to do when it is gone. As frames begin.
+#: What a client asks for itself alone: nothing to do when it is gone. By API key.
 FOR_ITSELF: Final = {
-    bytes((0, api.key))
-    for api in API.values()
-    if api.key in AWAITS_MEMBERS or _QUESTION.search(api.name)
+    api.key for api in API.values() if api.key in AWAITS_MEMBERS or _QUESTION.search(api.name)
 }
 
 
@@ -145,8 +143,11 @@ class Connection(Framing):
 
     def _let_go(self) -> None:
         """Waiting for other members holds back neither the end of a connection without a client, nor
-        what that had sent behind it."""
-        if self._awaits_members:
+        what that had sent behind it. Once it is closed, no question does, whatever that waits for."""
+        asks = bool(self.pending) and self.pending[0].api_key in FOR_ITSELF
+        if self._awaits_members or (self._closed and asks):
+            if self.parked is not None:
+                self.parked.abandon()
             self.pending.clear()
             self._pending_other = False
             if self._closed:
@@ -305,7 +306,7 @@ class Connection(Framing):
             backlog.popleft()
             self._backlog_bytes -= len(frame)
             self._memory.used -= len(frame)
-            if self._left and bytes(frame[4:6]) in FOR_ITSELF:
+            if self._left and not frame[4] and frame[5] in FOR_ITSELF:
                 continue
             try:
                 self._start(frame, arrived_ns)
