@@ -14,6 +14,7 @@ from confluent_kafka import Producer as Librdkafka
 from barnabas import Producer, sync
 from barnabas.client.producer.blocking_engine import BlockingDelivery
 from barnabas.client.producer.partitioner import HASHES
+from barnabas.records.compression import LZ4_LONG_BLOCK
 from tests.e2e.test_producer_too_large import SETTINGS, produce_while_the_limit_falls
 from tests.interop.conftest import WAIT_SECONDS, new_topic
 from tests.interop.kafka import Node, java_tool
@@ -88,6 +89,15 @@ def test_librdkafka_reads_what_was_sent(broker: Node, codec: str, seed: int) -> 
     assert read(broker, topic, COUNT) == [
         (3, key, value, stamp, list(some)) for key, value, stamp, some in rows
     ]
+
+
+def test_long_blocks_of_lz4_are_read_by_others(broker: Node, seed: int) -> None:
+    """A real Kafka inflates each batch that it takes, with the reader of its Java client."""
+    chance, topic = Random(seed), new_topic(broker, 1)
+    values = [chance.randbytes(LZ4_LONG_BLOCK + 1), chance.randbytes(1_000) * 700]
+    with sync.Producer(bootstrap_servers=broker.address, compression_type="lz4") as producer:
+        producer.send_many(topic, values)
+    assert [each[2] for each in read(broker, topic, len(values), 1)] == values
 
 
 def placed(broker: Node, topic: str, count: int) -> dict[bytes | None, int]:
