@@ -283,6 +283,7 @@ class Seed:
             self.history.era += 1
             host.power_loss()
         else:
+            self.history.kills.append(self.history.tick())
             host.kill()
 
     async def _disk_error(self) -> None:

@@ -178,3 +178,16 @@ def test_a_register_takes_either_value_after_a_change_without_answer() -> None:
     assert register.observe(3) != []
     register.acknowledged(4)
     assert register.observe(4) == []
+
+
+@pytest.mark.parametrize("killed", ["before", "between", "after"])
+def test_what_retention_had_taken_comes_back_only_across_a_kill(killed: str) -> None:
+    history = sound()
+    history.expiring.add(TOPIC)
+    ticks = {"before": history.tick()}
+    read(history, 2, 3, []).log_start_offset = 2
+    ticks["between"] = history.tick()
+    read(history, 2, 3, [])
+    ticks["after"] = history.tick()
+    history.kills.append(ticks[killed])
+    assert ("P7" in {each.rule for each in check(history)}) == (killed != "between")

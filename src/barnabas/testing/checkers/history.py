@@ -110,6 +110,8 @@ class History:
     contents: dict[Partition, Contents] = field(default_factory=dict)
     era: int = 0
     """Grows with every power cut: what was only in the page cache may be gone."""
+    kills: list[int] = field(default_factory=list)
+    """The ticks at which the node's process was killed."""
     synced: set[bytes] = field(default_factory=set)
     """Topics whose high watermark follows the disk, so that consumers see nothing that a power
     cut takes back."""

@@ -58,19 +58,20 @@ def _repeatable(history: History, partition: Partition, reads: list[Read]) -> li
 def _monotonic(history: History, partition: Partition, reads: list[Read]) -> list[Violation]:
     """P7: the high watermark and the log start never fall; nobody is sent back behind them.
 
-    What retention is about to remove may be there again after a power cut: it goes later.
+    What retention is about to remove may be there again after a power cut, or a kill before
+    its files were renamed: it goes later.
     """
     found = []
     ends = sorted(reads, key=lambda read: read.ended)
     told: Read | None = None
-    start = start_era = 0
+    start = start_era = start_begun = 0
     done = 0
     for read in sorted(reads, key=lambda read: read.begun):
         while done < len(ends) and ends[done].ended < read.begun:
             before = ends[done]
             done += 1
             if before.log_start_offset > start:
-                start, start_era = before.log_start_offset, before.era
+                start, start_era, start_begun = before.log_start_offset, before.era, before.begun
             if told is None or before.high_watermark > told.high_watermark:
                 told = before
         if told is not None and not history.comparable(partition.topic_id, told.era, read.era):
@@ -84,7 +85,8 @@ def _monotonic(history: History, partition: Partition, reads: list[Read]) -> lis
         if told is not None and read.high_watermark < told.high_watermark:
             text = f"{read.reader} HW {read.high_watermark} after {told.high_watermark}"
             found.append(Violation("P7", f"{partition}: {text}"))
-        came_back = start_era != read.era and _expires(history, partition)
+        killed = any(start_begun < tick < read.ended for tick in history.kills)
+        came_back = (killed or start_era != read.era) and _expires(history, partition)
         if read.log_start_offset < start and not came_back:
             text = f"{read.reader} log start {read.log_start_offset} after {start}"
             found.append(Violation("P7", f"{partition}: {text}"))
