@@ -7,7 +7,8 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,14 @@ from tests.e2e.forked import origin
 BARNABAS = (sys.executable, "-c", "from barnabas.cli.main import main; main()")
 DEADLINE_S = 60
 """When to give up; nothing here is measured."""
+
+
+def until(done: Callable[[], bool]) -> None:
+    """Wait for something that is bound to happen."""
+    deadline = time.monotonic() + DEADLINE_S
+    while not done():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
 
 
 def start_arguments(data: Path, port: int = 0) -> list[str]:

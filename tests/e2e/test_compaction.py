@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import signal
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from barnabas.cli.exits import Exit
-from tests.e2e.node import DEADLINE_S, Node, Shell
+from tests.e2e.node import Node, Shell, until
 
 OFTEN = ("--override", "log.cleaner.backoff.ms=100")
 # Slow, so that the worker is there to be seen.
@@ -18,14 +16,6 @@ COMPACT = (
     "--config", "min.cleanable.dirty.ratio=0",
     "--config", "internal.segment.bytes=2000",
 )  # fmt: skip
-
-
-def until(done: Callable[[], bool]) -> None:
-    """Wait for something that is bound to happen."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def fill(sh: Shell) -> None:

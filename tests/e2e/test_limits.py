@@ -6,7 +6,7 @@ import socket
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.e2e.node import DEADLINE_S, Node, Shell
+from tests.e2e.node import DEADLINE_S, Node, Shell, until
 
 
 def test_connections_do_not_take_the_files_of_the_logs(tmp_path: Path) -> None:
@@ -41,5 +41,6 @@ def test_many_partitions_are_made_with_few_files(tmp_path: Path) -> None:
     shell("topics", "create", "wide", "--partitions", "1000")
     for partition in ("0", "999"):
         shell("produce", "wide", "--partition", partition, stdin=b"here\n")
+    # They are made in the background; a stop would leave the rest to the next start.
+    until(lambda: len(list(node.data.glob("wide-*/partition.metadata"))) == 1000)
     assert node.stop() == 0
-    assert len(list((tmp_path / "data").glob("wide-*/partition.metadata"))) == 1000
