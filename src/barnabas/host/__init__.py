@@ -50,16 +50,16 @@ def compressing_threads() -> int:
     return min(max(os.cpu_count() or 1, 2), 4)
 
 
-def open_ports(loop: asyncio.AbstractEventLoop, *, disk_threads: int = 4) -> HostPorts:
+def open_ports(loop: asyncio.AbstractEventLoop, *, threads: int = 4) -> HostPorts:
     """Open the ports of this machine for `loop`.
 
-    `disk_threads` bounds both the executor's threads and the parallel syncs of `sync_files`.
+    `threads` bounds both the executor's threads and the parallel syncs of `sync_files`.
     """
     ports = HostPorts(
         clock=HostClock(loop),
         random=HostRandom(),
-        executor=HostExecutor(loop, disk_threads),
-        disk=HostDisk(sync_threads=disk_threads),
+        executor=HostExecutor(loop, threads),
+        disk=HostDisk(sync_threads=threads),
         network=HostNetwork(loop),
         machine=HostMachine(),
     )

@@ -31,6 +31,7 @@ from barnabas.server.meter import Metered
 from barnabas.server.producer_ids import ProducerIdAllocator
 from barnabas.server.producer_room import ProducerRoom
 from barnabas.server.quotas import Mutations, Quotas
+from barnabas.server.refusals import Refusals
 from barnabas.server.request_times import RequestRecorder
 from barnabas.server.slices import Slices
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -127,8 +128,10 @@ class Broker:
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
         self.large_change = asyncio.Lock()
-        self.config_room = ConfigRoom(self)
-        metadata.admit = self.config_room.admit
+        metadata.admit = ConfigRoom(self).admit
+        self.too_many_configs = Refusals(
+            ports.clock, "a DescribeConfigs is refused in part: ask for fewer resources at once"
+        )
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 

@@ -23,9 +23,6 @@ class ConfigRoom:
             "delete some, or raise the setting."
         )
         self._refusals = Refusals(broker.clock, f"requests are refused. {self._text}")
-        self.large_answers = Refusals(
-            broker.clock, "a DescribeConfigs is refused in part: ask for fewer resources at once"
-        )
 
     def admit(self, old: MetadataImage, new: MetadataImage) -> None:
         """Raises `KafkaError` THROTTLING_QUOTA_EXCEEDED if they grow, and beyond the limit."""

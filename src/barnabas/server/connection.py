@@ -8,13 +8,13 @@ each other; any other request starts only when those before it are answered.
 from __future__ import annotations
 
 import logging
-import re
 from collections import deque
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from barnabas.ports import Transport
 from barnabas.server.framing import Framing
+from barnabas.server.handlers import QUESTIONS
 from barnabas.server.limits import (
     BACKLOG_BYTES,
     BACKLOG_FRAMES,
@@ -26,7 +26,6 @@ from barnabas.server.limits import (
 from barnabas.server.mute import Mute
 from barnabas.server.repeated_fetch import KnownFetch
 from barnabas.server.request import AWAITS_MEMBERS, OVERLAP, Parked, Request
-from barnabas.wire.apis import API
 from barnabas.wire.errors import ProtocolError
 
 if TYPE_CHECKING:
@@ -36,11 +35,10 @@ log = logging.getLogger("barnabas.server")
 
 _PREFIX: Final = Struct(">hhi")
 PRODUCE: Final = 0
-_QUESTION: Final = re.compile(r"^(Describe|Fetch|Find|List|Metadata|OffsetF)|Describe$")
+FETCH: Final = 1
+METADATA: Final = 3
 #: What a client asks for itself alone: nothing to do when it is gone. By API key.
-FOR_ITSELF: Final = {
-    api.key for api in API.values() if api.key in AWAITS_MEMBERS or _QUESTION.search(api.name)
-}
+FOR_ITSELF: Final = {FETCH, METADATA, *QUESTIONS, *AWAITS_MEMBERS}
 
 
 class Connection(Framing):

@@ -22,7 +22,7 @@ from tests.sim.streams import Recorder, Tidy
 
 def test_open_ports_gives_all_doors() -> None:
     async def main(_stop: asyncio.Event) -> None:
-        ports = open_ports(asyncio.get_running_loop(), disk_threads=2)
+        ports = open_ports(asyncio.get_running_loop(), threads=2)
         doors: Ports = ports
         assert await doors.executor.run(lambda: doors.disk.exists("/")) is True
         ports.close()

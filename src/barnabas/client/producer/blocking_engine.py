@@ -161,7 +161,7 @@ class Engine:
             raise
 
     async def _start(self) -> None:
-        self._ports = open_ports(asyncio.get_running_loop(), disk_threads=compressing_threads())
+        self._ports = open_ports(asyncio.get_running_loop(), threads=compressing_threads())
         self._cluster = Cluster(self._ports, self._settings.addresses, self._settings.client)
         try:
             await self._cluster.__aenter__()

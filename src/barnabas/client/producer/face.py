@@ -51,7 +51,7 @@ class Producer(Configured[K, V]):
         if self._sender is not None:
             raise RuntimeError("this producer runs already")
         addresses, client, config, encoder = self._settings
-        ports = open_ports(asyncio.get_running_loop(), disk_threads=compressing_threads())
+        ports = open_ports(asyncio.get_running_loop(), threads=compressing_threads())
         cluster = Cluster(ports, addresses, client)
         try:
             await cluster.__aenter__()

@@ -86,7 +86,7 @@ async def handle(
         key = resource.resource_type, resource.resource_name
         extra = key in told or not _is_bounded(broker, *key)
         if extra and room <= 0:
-            broker.config_room.large_answers.note()
+            broker.too_many_configs.note()
             code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
             results.append(DescribeConfigsResult(code, "Ask for fewer resources at once.", *key))
             continue
