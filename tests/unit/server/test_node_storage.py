@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from barnabas.log.retention import raise_log_start
 from barnabas.testing.sim import DiskFault
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_records_request import (
@@ -116,6 +117,19 @@ def test_what_was_deleted_stays_deleted_whatever_happens() -> None:
             await s.restart(kind)
             assert (await s.fetch("t", at - 1)).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
             assert await s.values("t", at) == [b"%d" % n for n in range(at, 6)]
+
+    calm(scenario)
+
+
+def test_nobody_is_told_a_start_that_a_later_request_still_waits_for() -> None:
+    async def scenario(s: Session) -> None:
+        await filled(s)
+        log = s.hosted("t").log
+        first = asyncio.create_task(one(s, 2))
+        while log.log_start_offset < 2:
+            await asyncio.sleep(1e-6)
+        raise_log_start(log, 4)
+        assert await first == (0, 2)
 
     calm(scenario)
 

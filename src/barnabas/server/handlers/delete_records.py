@@ -60,14 +60,17 @@ async def handle(
             hosted = await _find(broker, name, index)
             answer.error_code = hosted if isinstance(hosted, ErrorCode) else _delete(hosted, offset)
             if isinstance(hosted, HostedPartition) and not answer.error_code:
+                # As it is now: another request may raise it behind the checkpoint that is awaited.
+                answer.low_watermark = hosted.log.log_start_offset
                 moved.append((hosted, answer))
     if moved:
         in_time = await broker.keep_log_starts(message.timeout_ms)
         for hosted, answer in moved:
             error = hosted.error()
-            if not error:
-                answer.low_watermark = hosted.log.log_start_offset
-                error = ErrorCode.NONE if in_time else ErrorCode.REQUEST_TIMED_OUT
+            if error:
+                answer.low_watermark = NO_LOW_WATERMARK
+            elif not in_time:
+                error = ErrorCode.REQUEST_TIMED_OUT
             answer.error_code = error
     await slices.drop(wanted)
     return DeleteRecordsResponse(topics=topics)
