@@ -280,7 +280,8 @@ class Connection(Framing):
             self._pending_other = False
         self.active_tick = self._context.tick
         outbox = self.outbox
-        if request.exclusive and not (pending or self.backlog or outbox.meter):
+        meter = outbox.meter
+        if request.exclusive and not (pending or self.backlog) and (meter is None or meter.runs):
             outbox.flush()  # no other answer could leave with it
         else:
             outbox.flush_soon()

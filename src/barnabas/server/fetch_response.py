@@ -30,21 +30,54 @@ NOT_READ: Final = {
 """Errors of a partition that are known before it is looked for in a log directory."""
 
 
-class FetchResult(NamedTuple):
-    """What one partition has to say. Offsets -1 when they are not told (errors)."""
+class FetchResult:
+    """What one partition has to say. Offsets -1 when they are not told (errors).
 
-    partition: FetchPartition
-    error: ErrorCode
-    high_watermark: int = -1
-    last_stable_offset: int = -1
-    log_start_offset: int = -1
-    records: Buffer | Span = b""
-    #: (producer id, first offset) of aborted transactions; None for read_uncommitted.
-    aborted: Sequence[tuple[int, int]] | None = None
-    #: (epoch, end offset) where the client's log diverges from ours (KIP-595).
-    diverging: tuple[int, int] | None = None
-    #: (leader id, leader epoch) for a client that holds an outdated one (KIP-951).
-    leader: tuple[int, int] | None = None
+    No `NamedTuple`: those are made by the interpreter even in a compiled module.
+    """
+
+    __slots__ = (
+        "aborted",
+        "diverging",
+        "error",
+        "high_watermark",
+        "last_stable_offset",
+        "leader",
+        "log_start_offset",
+        "partition",
+        "records",
+    )
+
+    def __init__(
+        self,
+        partition: FetchPartition,
+        error: ErrorCode,
+        high_watermark: int = -1,
+        last_stable_offset: int = -1,
+        log_start_offset: int = -1,
+        records: Buffer | Span = b"",
+        aborted: Sequence[tuple[int, int]] | None = None,
+        diverging: tuple[int, int] | None = None,
+        leader: tuple[int, int] | None = None,
+    ) -> None:
+        self.partition = partition
+        self.error = error
+        self.high_watermark = high_watermark
+        self.last_stable_offset = last_stable_offset
+        self.log_start_offset = log_start_offset
+        self.records = records
+        #: (producer id, first offset) of aborted transactions; None for read_uncommitted.
+        self.aborted = aborted
+        #: (epoch, end offset) where the client's log diverges from ours (KIP-595).
+        self.diverging = diverging
+        #: (leader id, leader epoch) for a client that holds an outdated one (KIP-951).
+        self.leader = leader
+
+    def fill(self, found: ReadResult) -> None:
+        """Take the records that were found, and what a reader has to filter of them."""
+        self.records = found.data if found.span is None else found.span
+        if found.aborted is not None:
+            self.aborted = [(txn.producer_id, txn.first_offset) for txn in found.aborted]
 
 
 class Look:
@@ -112,20 +145,6 @@ def encode(
         out += _endpoints(endpoints) if endpoints else b"\0"
     buffers.append(out)
     return buffers
-
-
-def filled(result: FetchResult, found: ReadResult) -> FetchResult:
-    """The same with the records that were found, and what a reader has to filter of them."""
-    aborted = found.aborted
-    return FetchResult(
-        result.partition,
-        result.error,
-        result.high_watermark,
-        result.last_stable_offset,
-        result.log_start_offset,
-        found.data if found.span is None else found.span,
-        None if aborted is None else [(txn.producer_id, txn.first_offset) for txn in aborted],
-    )
 
 
 def count(result: FetchResult) -> None:

@@ -21,7 +21,6 @@ from barnabas.server.fetch_response import (
     about_size,
     count,
     encode,
-    filled,
 )
 from barnabas.server.fetch_sessions import (
     NO_SESSION,
@@ -386,7 +385,8 @@ class FetchOperation:
             return result
         look.taken += found.withheld
         self.following = found.following
-        return filled(result, found)
+        result.fill(found)
+        return result
 
     def _storage_failed(
         self, partition: FetchPartition, hosted: HostedPartition, failure: Exception
@@ -486,7 +486,7 @@ class FetchOperation:
             try:
                 read = await cold.run(self._broker.executor, room)
                 look.taken += len(read.data)
-                look.results[at] = filled(result, read)
+                result.fill(read)
             except OffsetOutOfRange:
                 look.results[at] = FetchResult(result.partition, ErrorCode.OFFSET_OUT_OF_RANGE)
             except (StorageError, LogDamaged, OSError) as failure:

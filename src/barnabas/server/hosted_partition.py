@@ -25,6 +25,8 @@ _CODECS: Final[dict[str, tuple[int, str | None]]] = {
     "lz4": (Codec.LZ4, "compression_lz4_level"),
     "zstd": (Codec.ZSTD, "compression_zstd_level"),
 }
+#: So many readers get an event before its producer is answered. More would make that wait too long.
+FEW_READERS: Final = 2
 
 
 class Watcher(Protocol):
@@ -169,9 +171,12 @@ class HostedPartition:
     def _committed(self) -> None:
         high_watermark = self.replica.high_watermark
         waiting = self._acks
+        readers = len(self._watchers)
+        if 0 < readers <= FEW_READERS:
+            self.changed()
         while waiting and waiting[0][0] <= high_watermark:
             waiting.popleft()[1].reached(self, ErrorCode.NONE)
-        if self._watchers:
+        if readers > FEW_READERS:
             self.changed()
 
     def changed(self) -> None:

@@ -36,6 +36,11 @@ class Meter:
         if not self._depth:
             self._spent += self._now() - self._since
 
+    @property
+    def runs(self) -> bool:
+        """Whether what the loop does now is charged to the connection."""
+        return self._depth > 0
+
     def take(self) -> float:
         """What was added since the last call, in percent of a second."""
         spent = self._spent

@@ -10,7 +10,7 @@ from barnabas.config.log_config import LogConfig
 from barnabas.log.errors import StorageError
 from barnabas.log.log import Log
 from barnabas.partition.replica import Replica
-from barnabas.server.hosted_partition import HostedPartition
+from barnabas.server.hosted_partition import FEW_READERS, HostedPartition
 from barnabas.server.partitions import Partitions
 from barnabas.server.topic_counters import TopicCounters
 from barnabas.testing.sim import SimDisk
@@ -57,6 +57,32 @@ def test_who_waits_is_told_at_its_offset_and_not_before(mode: str) -> None:
     assert second.heard == []
     world.settle()
     assert first.heard == second.heard == [ErrorCode.NONE]
+
+
+class Reader:
+    """`Watcher` that remembers whether the producer had been answered."""
+
+    def __init__(self, producer: Told) -> None:
+        self._producer = producer
+        self.came_second: list[bool] = []
+
+    def notify(self, key: object) -> None:
+        """Note it."""
+        del key
+        self.came_second.append(bool(self._producer.heard))
+
+
+@pytest.mark.parametrize("count", [1, FEW_READERS, FEW_READERS + 1])
+def test_only_few_readers_come_before_the_producer(count: int) -> None:
+    world, log, hosted = led()
+    producer = Told()
+    readers = [Reader(producer) for _ in range(count)]
+    for reader in readers:
+        hosted.watch(reader, ("t", 0))
+    append(log, [b"a"])
+    hosted.wait_committed(1, producer)
+    world.settle()
+    assert [reader.came_second for reader in readers] == [[count > FEW_READERS]] * count
 
 
 def test_acknowledgements_of_what_is_written_do_not_wait_for_the_sync() -> None:
