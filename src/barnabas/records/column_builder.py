@@ -6,10 +6,10 @@ tables and is joined in one pass that runs in C, so that a record costs some 100
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, pairwise, repeat
+from collections.abc import Sequence
+from itertools import pairwise
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from barnabas.records.batch import (
     HEADER,
@@ -43,11 +43,8 @@ _ONE_BYTE: Final = 64
 """Below this a zig-zag varint takes one byte."""
 _FEW: Final = 8
 """Up to so many records a plain loop is done before the ways for many have begun."""
-_BASE_TIME: Final = b"\0\0"
-"""No attributes, and the timestamp of the batch."""
-
-_NEXT: Final = tuple(_NO_HEADERS + length for length in VARINTS)
-"""The end of a record without headers, and the length of the next one."""
+_AT_ONCE: Final = 256
+"""Records in one `join`, which takes 80 bytes for each of their parts: more leave the cache."""
 
 
 def _framed(size: int) -> int:
@@ -56,8 +53,6 @@ def _framed(size: int) -> int:
 
 
 _FRAMED: Final = tuple(map(_framed, range(SMALL)))
-_LONGEST: Final = SMALL - 64
-"""The short way is for fields up to this size in sum: all lengths are in the tables."""
 
 
 def encode_columns(
@@ -74,43 +69,34 @@ def encode_columns(
     `keys` and `headers`: None when no record has any. `runs` begins at index 0; its first timestamp
     is the base. `nulls`: whether a value is None, or a key among others.
     """
-    base = runs[0][1]
-    count = first + len(values)
-    tails = None if headers is None else _tails(headers)
+    end = first + len(values)
     parts: list[bytes] = []
-    if count <= _FEW and len(runs) == 1:
-        _any(parts, values, keys, tails, _BASE_TIME, first, 1)
+    times = _times(runs, first, end)
+    tails = [_NO_HEADERS] * len(values) if headers is None else _tails(headers)
+    if nulls or COMPILED or len(values) <= _FEW:
+        _any(parts, values, keys, tails, times, first)
         return parts
-    starts = [start for start, _ in runs]
-    for (start, timestamp), end in zip(runs, [*starts[1:], count], strict=True):
-        time = b"\0" + encode_varint(timestamp - base)
-        for low, high, width in _widths(max(start, first), end):
-            at = slice(low - first, high - first)
-            some = values[at]
-            theirs = None if keys is None else keys[at]
-            ends = None if tails is None else tails[at]
-            if nulls or COMPILED:
-                part = None
-            elif ends is None:
-                part = _plain(some, theirs, time, low, width)
-            else:
-                part = _with_headers(some, theirs, ends, time, low, width)
-            if part is None:
-                _any(parts, some, theirs, ends, time, low, width)
-            else:
-                parts.append(part)
+    for start in range(first, end, _AT_ONCE):
+        at = slice(start - first, start - first + _AT_ONCE)
+        some = values[at], None if keys is None else keys[at], tails[at], times[at], start
+        try:
+            parts.append(_short(*some))
+        except IndexError:
+            _any(parts, *some)
     return parts
 
 
-def _widths(start: int, end: int) -> Iterator[tuple[int, int, int]]:
-    """The stretches of `start` to `end` whose offset deltas take equally many bytes."""
-    width = 1
-    while start < end:
-        while start >= 1 << (7 * width - 1):
-            width += 1
-        stop = min(end, 1 << (7 * width - 1))
-        yield start, stop, width
-        start = stop
+def _times(runs: Runs, first: int, end: int) -> list[bytes]:
+    """Attributes and timestamp delta of each record from `first` to `end`."""
+    base = runs[0][1]
+    times: list[bytes] = []
+    for start, timestamp in reversed(runs):
+        times += [b"\0" + encode_varint(timestamp - base)] * (end - max(start, first))
+        if start <= first:
+            break
+        end = start
+    times.reverse()
+    return times
 
 
 def _deltas(start: int, end: int) -> Sequence[bytes]:
@@ -121,108 +107,59 @@ def _deltas(start: int, end: int) -> Sequence[bytes]:
 
 def _tails(headers: Sequence[Headers]) -> list[bytes]:
     """The end of each record. What several have is encoded once."""
-    known = {each: encode_headers(each) for each in set(headers)}
-    return list(map(known.__getitem__, headers))
+    known = {each: encode_headers(each) for each in set(filter(None, headers))}
+    return [known[each] if each else _NO_HEADERS for each in headers]
 
 
-def _plain(
-    values: Sequence[bytes | None],
-    keys: Sequence[bytes | None] | None,
-    time: bytes,
-    start: int,
-    width: int,
-) -> bytes | None:
-    """Records that have a value, no headers, and all or none a key. None: too long for this way."""
-    sizes: list[int] = list(map(len, values))  # type: ignore[arg-type]
+def _short(
+    values: list[Any], keys: list[Any] | None, tails: list[bytes], times: list[bytes], start: int
+) -> bytes:
+    """Records that have a value, and all or none a key. Raises `IndexError` when one is too long for
+    the tables."""
     deltas = _deltas(start, start + len(values))
-    fixed = len(time) + width + 1  # and the count of headers
+    between: list[list[bytes]]
     if keys is None:
-        if max(sizes) > _LONGEST:
-            return None
-        fixed += 1
-        if len(set(sizes)) == 1:
-            size = sizes[0]
-            head = _NEXT[_FRAMED[size] + fixed] + time
-            fields: tuple[object, ...] = (repeat(head), deltas, repeat(NULL_KEY_AND[size]), values)
-        else:
-            heads = [_NEXT[_FRAMED[size] + fixed] for size in sizes]
-            tails = [NULL_KEY_AND[size] for size in sizes]
-            fields = (heads, repeat(time), deltas, tails, values)
+        between = [[NULL_KEY_AND[len(value)] for value in values]]
+        heads = [
+            VARINTS[len(time) + len(delta) + 1 + len(tail) + _FRAMED[len(value)]]
+            for time, delta, value, tail in zip(times, deltas, values, tails, strict=True)
+        ]
     else:
-        key_sizes: list[int] = list(map(len, keys))  # type: ignore[arg-type]
-        if max(sizes) + max(key_sizes) > _LONGEST:
-            return None
+        between = [[VARINTS[len(key)] for key in keys], keys, [VARINTS[len(v)] for v in values]]
+        rows = zip(times, deltas, keys, values, tails, strict=True)
         heads = [
-            _NEXT[_FRAMED[key] + _FRAMED[size] + fixed]
-            for key, size in zip(key_sizes, sizes, strict=True)
+            VARINTS[len(time) + len(delta) + _FRAMED[len(key)] + len(tail) + _FRAMED[len(value)]]
+            for time, delta, key, value, tail in rows
         ]
-        key_heads = [VARINTS[size] for size in key_sizes]
-        value_heads = [VARINTS[size] for size in sizes]
-        fields = (heads, repeat(time), deltas, key_heads, keys, value_heads, values)
-    joined = b"".join(chain.from_iterable(zip(*fields)))  # noqa: B905 (repeat never ends)
-    return joined[1:] + _NO_HEADERS
-
-
-def _with_headers(
-    values: Sequence[bytes | None],
-    keys: Sequence[bytes | None] | None,
-    tails: Sequence[bytes],
-    time: bytes,
-    start: int,
-    width: int,
-) -> bytes | None:
-    """Like `_plain`, where some records have headers."""
-    sizes: list[int] = list(map(len, values))  # type: ignore[arg-type]
-    ends = list(map(len, tails))
-    most = max(sizes) + max(ends)
-    fixed = len(time) + width
-    between: tuple[Iterable[object], ...]
-    if keys is None:
-        if most > _LONGEST:
-            return None
-        fixed += 1
-        heads = [
-            VARINTS[_FRAMED[size] + end + fixed] for size, end in zip(sizes, ends, strict=True)
-        ]
-        between = ([NULL_KEY_AND[size] for size in sizes],)
-    else:
-        key_sizes: list[int] = list(map(len, keys))  # type: ignore[arg-type]
-        if most + max(key_sizes) > _LONGEST:
-            return None
-        heads = [
-            VARINTS[_FRAMED[key] + _FRAMED[size] + end + fixed]
-            for key, size, end in zip(key_sizes, sizes, ends, strict=True)
-        ]
-        between = ([VARINTS[size] for size in key_sizes], keys, [VARINTS[size] for size in sizes])
-    deltas = _deltas(start, start + len(values))
-    fields = zip(heads, repeat(time), deltas, *between, values, tails)
-    return b"".join(chain.from_iterable(fields))
+    fields = [heads, times, deltas, *between, values, tails]
+    parts = [b""] * (len(fields) * len(values))
+    for place, field in enumerate(fields):
+        parts[place :: len(fields)] = field
+    return b"".join(parts)
 
 
 def _any(
     parts: list[bytes],
     values: list[bytes | None],
     keys: list[bytes | None] | None,
-    tails: list[bytes] | None,
-    time: bytes,
+    tails: list[bytes],
+    times: list[bytes],
     start: int,
-    width: int,
 ) -> None:
     """Whatever records: nulls, and long ones. As machine code it is the fastest way for all."""
-    fixed = len(time) + width
     for index, value in enumerate(values):
         key = None if keys is None else keys[index]
-        tail = _NO_HEADERS if tails is None else tails[index]
+        time, delta, tail = times[index], encode_varint(start + index), tails[index]
         key_head = _NULL if key is None else encode_varint(len(key))
         head = _NULL if value is None else encode_varint(len(value))
-        size = fixed + len(key_head) + len(head) + len(tail)
+        size = len(time) + len(delta) + len(key_head) + len(head) + len(tail)
         if key is not None:
             size += len(key)
         if value is not None:
             size += len(value)
         parts.append(encode_varint(size))
         parts.append(time)
-        parts.append(encode_varint(start + index))
+        parts.append(delta)
         parts.append(key_head)
         if key is not None:
             parts.append(key)

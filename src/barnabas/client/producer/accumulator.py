@@ -84,7 +84,7 @@ class Accumulator:
         self._partitioners[topic] = Partitioner(
             partitions,
             self._below,
-            name=config.partitioner,
+            name="random" if config.partitioner_ignore_keys else config.partitioner,
             batch_size=config.batch_size,
             load=load,
         )
@@ -106,31 +106,28 @@ class Accumulator:
         headers: Headers,
         own_time: bool = False,
     ) -> Batch | None:
-        """Add a record to an open batch and return it; None when that takes a new one (`append`)."""
+        """Add a record to an open batch and return it; None when that takes a new one (`append`), or
+        the topic is not known."""
+        partitioner = self._partitioners.get(topic)
+        if partitioner is None:
+            return None
+        free = False
+        if partition is None:
+            partition = partitioner.of_null if key is None else partitioner.bound(key)
+            if partition is None:
+                free, partition = True, partitioner.sticky
         size = record_size(key, value, headers)
         if own_time:
             size += OWN_TIME
-        free = None
-        if partition is None:
-            partitioner = self._partitioners[topic]
-            if self._is_free(partitioner, key):
-                free, partition = partitioner, partitioner.sticky
-            else:
-                partition = partitioner.partition(key)
         batch = self._open.get((topic, partition))
         if batch is None or (batch.size + size > self._batch_size and batch.count):
             return None
         batch.add(key, value, timestamp, headers)
         batch.size += size
         self.buffered_bytes += size
-        if free is not None:
-            free.took(size)
+        if free and partitioner.count > 1:
+            partitioner.took(size)
         return batch
-
-    def _is_free(self, partitioner: Partitioner, key: bytes | None) -> bool:
-        if key is None:
-            return partitioner.null_is_free or self._config.partitioner_ignore_keys
-        return partitioner.is_free(key) or self._config.partitioner_ignore_keys
 
     def append(
         self,
@@ -165,7 +162,7 @@ class Accumulator:
             )
         if partition is None:
             partitioner = self._partitioners[topic]
-            if not self._is_free(partitioner, key):
+            if not partitioner.is_free(key):
                 partition = partitioner.partition(key)
             elif (topic, partitioner.sticky) in self._open:
                 partition = partitioner.sticky
@@ -200,11 +197,9 @@ class Accumulator:
             self._check(topic, partition)
         else:
             found = self._partitioners[topic]
-            if found.count > 1 and not (
-                self._config.partitioner_ignore_keys or found.is_free(b"k")
-            ):
+            if found.count > 1 and not found.is_free(b"k"):
                 chooser = found
-        keyless = None if chooser is None or chooser.null_is_free else chooser.partition(None)
+        keyless = None if chooser is None else chooser.of_null
         for place, some in rows.grouped(chooser, keyless if partition is None else partition):
             if place is None:
                 self._spread(topic, some, now, pieces)

@@ -120,7 +120,7 @@ class Producer(Configured[K, V]):
         or use `send_many`), `TypeError` for anything but bytes and None. What goes wrong
         with the record is raised by the result: `DeliveryFailed`, `KafkaError`, `RecordTooLarge`.
         """
-        sender = self._running()
+        sender = self._sender or self._running()
         if type(topic) is not str:
             check_topic(topic)
         if partition is not None:

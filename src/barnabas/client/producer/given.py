@@ -63,6 +63,8 @@ def as_headers(headers: Iterable[Any]) -> Headers:
 
 
 def _pairs(headers: Any) -> Iterable[Any]:
+    if isinstance(headers, (tuple, list)):  # to ask for a `Mapping` takes longer
+        return headers
     return headers.items() if isinstance(headers, Mapping) else headers
 
 
@@ -112,6 +114,7 @@ def _numbered(rows: list[Any]) -> tuple[list[int], list[Any]] | None:
 
 def headers_size(headers: Headers) -> int:
     """Most bytes that headers take in a record, without their count."""
-    return sum(
-        10 + 4 * len(name) + (0 if content is None else len(content)) for name, content in headers
-    )
+    size = 0
+    for name, content in headers:
+        size += 10 + 4 * len(name) + (0 if content is None else len(content))
+    return size

@@ -92,6 +92,7 @@ class Partitioner:
         "_batch_size",
         "_below",
         "_hash",
+        "_ignores_keys",
         "_keys",
         "_load",
         "_looked",
@@ -99,7 +100,7 @@ class Partitioner:
         "_sums",
         "_targets",
         "count",
-        "null_is_free",
+        "of_null",
         "sticky",
     )
 
@@ -114,7 +115,7 @@ class Partitioner:
     ) -> None:
         self._below = below
         self._hash = HASHES[name]
-        self.null_is_free = self._hash.free(None)
+        self._ignores_keys = self._hash.free(b"k")
         self._keys: dict[bytes, int] = {}
         self.count = count
         self._batch_size = batch_size
@@ -125,6 +126,11 @@ class Partitioner:
         self._sums: Sequence[int] = ()
         self.sticky = below(count)
         """Where records without a key go now."""
+        self.of_null = self._of_null()
+        """`bound` for records without a key."""
+
+    def _of_null(self) -> int | None:
+        return None if self._hash.free(None) else self.bound(b"")
 
     def resize(self, count: int) -> None:
         """The topic has `count` partitions now: keys are hashed anew."""
@@ -134,6 +140,7 @@ class Partitioner:
         self._keys.clear()
         self._looked = 0
         self.sticky = self._below(count)
+        self.of_null = self._of_null()
 
     def is_free(self, key: bytes | None) -> bool:
         """Whether a record with this key goes wherever there is room."""
@@ -142,14 +149,19 @@ class Partitioner:
     def any_free(self, keys: Sequence[bytes | None]) -> bool:
         """Whether a record with one of these keys goes wherever there is room."""
         free = self._hash.free
-        return free(b"k") or (free(b"") and b"" in keys) or (self.null_is_free and None in keys)
+        return free(b"k") or (free(b"") and b"" in keys) or (free(None) and None in keys)
 
     def partition(self, key: bytes | None) -> int:
         """The partition for a record with this key."""
-        if self.count == 1 or self._hash.free(key):
-            return self.sticky
-        if key is None:
-            key = b""
+        found = self.of_null if key is None else self.bound(key)
+        return self.sticky if found is None else found
+
+    def bound(self, key: bytes) -> int | None:
+        """The partition that a key binds its record to; None when it is free."""
+        if self._ignores_keys or (not key and self._hash.free(key)):
+            return None
+        if self.count == 1:
+            return 0
         found = self._keys.get(key)
         if found is None:
             if len(self._keys) >= MAX_REMEMBERED_KEYS:

@@ -157,15 +157,15 @@ class Sender:
             return None
         own_time = timestamp_ms is not None
         stamp = self._clock.wall_ms() if timestamp_ms is None else timestamp_ms
-        if not records.knows(topic, partition):
-            check_topic(topic)
-            delivery = into or Delivery(NOWHERE, 0)
-            parked = Parked(delivery, partition, key, value, stamp, headers)
-            if self._parking.park(topic, parked):
-                self._topics.start(topic, partial(self._look_up, topic))
-            return delivery
         batch = records.add(topic, partition, key, value, stamp, headers, own_time)
         if batch is None:
+            if not records.knows(topic, partition):
+                check_topic(topic)
+                delivery = into or Delivery(NOWHERE, 0)
+                parked = Parked(delivery, partition, key, value, stamp, headers)
+                if self._parking.park(topic, parked):
+                    self._topics.start(topic, partial(self._look_up, topic))
+                return delivery
             now = self._clock.monotonic_ms()
             try:
                 batch = records.append(topic, partition, key, value, stamp, headers, now, own_time)
