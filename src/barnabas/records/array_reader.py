@@ -7,31 +7,27 @@ to the next; all that is in them is then read by calls of numpy for all records.
 
 from __future__ import annotations
 
-from array import array
-from itertools import repeat
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import accumulate, repeat
 from struct import Struct
-from struct import error as StructError
 from typing import Final, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
-from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings, windows
+from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings
 from barnabas.records.record import MIN_RECORD_SIZE, CorruptRecord, Headers, decode_headers
 from barnabas.wire.errors import ProtocolError
-from barnabas.wire.primitives import read_uvarint
+from barnabas.wire.primitives import Buffer, read_uvarint
 
-_Pairs = NDArray[np.uint16]
-
-
-_ALL: Final = np.arange(1 << 16, dtype=np.uint16)
-_WIDTHS: Final = np.where(_ALL & 0x8080 == 0x8080, 0, 1 + (_ALL >> 7 & 1)).astype(np.uint8)
-"""By the first two bytes of a varint: how many it has; 0 for more than these."""
-_NUMBERS: Final = _ALL & 0x7F | (_ALL >> 1 & 0x3F80) * (_ALL >> 7 & 1)
-"""And what they say."""
-_STEPS: Final = array("H", np.where(_WIDTHS, (_NUMBERS >> 1) + _WIDTHS, 0).tolist())
-"""By the first two bytes of a record: how far the next one is; 0 when its length has more."""
-_PAIR: Final = Struct("<H")
+_STEPS: Final = tuple(
+    (1 + low // 2,) * 256 if low < 128 else (*range(low // 2 - 62, 8194, 64), *repeat(0, 128))
+    for low in range(256)
+)
+"""By the first and the second byte of a record: how far the next one is; 0 when its length has more."""
+_DIGITS: Final = np.array([b"%04d" % number for number in range(10_000)])
+_SKIP_AND_TAKE: Final = np.dtype([("skip", "S4"), ("x", "S1"), ("take", "S4"), ("s", "S1")])
+"""A string and what is in front of it, in a format of `struct`."""
 
 
 class Field(NamedTuple):
@@ -48,17 +44,18 @@ class Field(NamedTuple):
 
     def strings(self, data: bytes) -> list[bytes | None]:
         """Each by itself."""
-        width = int(self.sizes[0]) if len(self.sizes) else 0
-        if width > 0 and (self.sizes == width).all():
-            same: list[bytes | None] = windows(np.frombuffer(data, np.uint8), f"V{width}", width)[
-                self.starts
-            ].tolist()
-            return same
-        starts, ends = self.starts.tolist(), (self.starts + self.sizes).tolist()
-        if self.nulls:
-            spans = zip(starts, ends, strict=True)
-            return [data[start:end] if start <= end else None for start, end in spans]
-        return [data[start:end] for start, end in zip(starts, ends, strict=True)]
+        starts, sizes, count = self.starts, self.sizes, len(self.sizes)
+        if not count or (self.nulls and sizes.max() < 0):
+            return [None] * count
+        ends = starts + sizes
+        if not self.nulls:
+            with suppress(IndexError):  # more than four digits
+                layout = np.frombuffer(bytearray(b"0000x0000s") * count, _SKIP_AND_TAKE)
+                layout["skip"][1:] = _DIGITS.take(starts[1:] - ends[:-1])
+                layout["take"] = _DIGITS.take(sizes)
+                return list(Struct(layout.tobytes()).unpack_from(data, int(starts[0])))
+        spans = zip(starts.tolist(), ends.tolist(), strict=True)
+        return [data[start:end] if start <= end else None for start, end in spans]
 
     def joined(self, data: bytes) -> tuple[Bytes, Integers]:
         """All one behind the other, and where each begins, and the last one ends."""
@@ -98,11 +95,22 @@ def decode_arrays(data: bytes, count: int) -> Arrays:
 
     Raises `CorruptRecord`.
     """
-    if not 0 < count <= len(data) // MIN_RECORD_SIZE:
-        raise CorruptRecord(f"{count} records in {len(data)} bytes")
+    return decode_together([data], [count])
+
+
+def decode_together(payloads: Sequence[Buffer], counts: Sequence[int]) -> Arrays:
+    """The same for several batches, which share what numpy's calls cost. Deltas stay those of each."""
+    for payload, count in zip(payloads, counts, strict=True):
+        if not 0 < count <= len(payload) // MIN_RECORD_SIZE:
+            raise CorruptRecord(f"{count} records in {len(payload)} bytes")
+    data = b"".join(payloads)
     try:
-        return _decode(data, count)
-    except (IndexError, StructError):
+        bounds = _bounds(data, sum(counts))
+        for index, end in zip(accumulate(counts), accumulate(map(len, payloads)), strict=True):
+            if bounds[index] != end:
+                raise CorruptRecord(f"the last record ends at {bounds[index]}, its batch at {end}")
+        return _decode(data, bounds)
+    except IndexError:
         raise CorruptRecord("records are cut off") from None
     except CorruptRecord:
         raise
@@ -110,92 +118,80 @@ def decode_arrays(data: bytes, count: int) -> Arrays:
         raise CorruptRecord(str(error)) from None
 
 
-def _decode(data: bytes, count: int) -> Arrays:
-    starts, end = _starts(data, count)
-    if end != len(data):
-        raise CorruptRecord(f"{len(data) - end} bytes behind the last record")
+def _decode(data: bytes, bounds: Integers) -> Arrays:
+    starts, ends = bounds[:-1], bounds[1:]
     raw = np.frombuffer(data, np.uint8)
-    pairs: _Pairs = windows(raw, "<u2", 2)
-    size, at = _varints(raw, pairs, starts, 32)
-    ends = np.append(starts[1:], end)
-    time, at = _varints(raw, pairs, at + 1, 64)  # behind the attributes
-    delta, at = _varints(raw, pairs, at, 32)
-    keys, at = _field(raw, pairs, at)
-    values, at = _field(raw, pairs, at)
-    headers: list[Headers] | None = None
-    some = np.flatnonzero(raw[at])
+    size, at = _varints(raw, starts, 32)
+    time, at = _varints(raw, at + 1, 64)  # behind the attributes
+    delta, at = _varints(raw, at, 32)
+    keys, at = _field(raw, at)
+    values, at = _field(raw, at)
+    some = raw.take(at).nonzero()[0]
+    headers = _headers(data, some, at, ends) if len(some) else None
     at += 1
-    if len(some):
-        headers = [()] * count
-        known: dict[bytes, Headers] = {}
-        for index, begin, stop in zip(
-            some.tolist(), (at[some] - 1).tolist(), ends[some].tolist(), strict=True
-        ):
-            text = data[begin:stop]
-            found = known.get(text)
-            if found is None:
-                found, reached = decode_headers(data, begin, stop)
-                if reached != stop:
-                    raise CorruptRecord(f"record does not end where its length says, at {stop}")
-                known[text] = found
-            headers[index] = found
-        at[some] = ends[some]
-    if (at != ends).any() or (size & 1).any():
+    at[some] = ends[some]
+    if np.count_nonzero(at != ends) or np.count_nonzero(size & 1):
         raise CorruptRecord("a record does not end where its length says")
     return Arrays(data, _signed(delta), _signed(time), keys, values, headers)
 
 
-def _starts(data: bytes, count: int) -> tuple[Integers, int]:
+def _headers(data: bytes, some: Integers, starts: Integers, ends: Integers) -> list[Headers]:
+    """Of all records, of which `some` have any. What several have is decoded once."""
+    headers: list[Headers] = [()] * len(starts)
+    known: dict[bytes, Headers] = {}
+    spans = zip(some.tolist(), starts[some].tolist(), ends[some].tolist(), strict=True)
+    for index, start, end in spans:
+        text = data[start:end]
+        found = known.get(text)
+        if found is None:
+            found, reached = decode_headers(data, start, end)
+            if reached != end:
+                raise CorruptRecord(f"record does not end where its length says, at {end}")
+            known[text] = found
+        headers[index] = found
+    return headers
+
+
+def _bounds(data: bytes, count: int) -> Integers:
     """Where each record begins, its length in front, and where the last one ends."""
-    found: list[int] = []
-    append, pair_at, steps = found.append, _PAIR.unpack_from, _STEPS
-    pos = 0
-    for _ in repeat(None, count):
-        append(pos)
-        step = steps[pair_at(data, pos)[0]]
-        if step:
-            pos += step
-        else:
+    pos, steps = 0, _STEPS
+    ends = [pos := pos + steps[data[pos]][data[pos + 1]] for _ in repeat(None, count)]
+    if pos < len(data):  # a long record has held that up
+        for index in range(ends.index(pos) + 1 if pos else 0, count):
             size, pos = read_uvarint(data, pos)
-            pos += size >> 1
-    return np.fromiter(found, np.int64, count), pos
+            ends[index] = pos = pos + (size >> 1)
+    return np.frombuffer(Struct(f"8x{count}q").pack(*ends), np.int64)
 
 
-def _field(raw: Bytes, pairs: _Pairs, at: Integers) -> tuple[Field, Integers]:
+def _field(raw: Bytes, at: Integers) -> tuple[Field, Integers]:
     """Strings with their lengths in front, and where what is behind them begins."""
-    size, at = _varints(raw, pairs, at, 32)
-    sizes = size.view(np.int64) >> 1
-    odd = (size & 1).view(np.int64)
+    size, at = _varints(raw, at, 32)
+    sizes, odd = size >> 1, size & 1
     if not np.count_nonzero(odd):
         return Field(at, sizes, False), at + sizes
-    return Field(at, np.where(odd, -1, sizes), True), at + np.where(odd, 0, sizes)
+    sizes |= -odd
+    return Field(at, sizes, True), at + sizes + odd
 
 
-def _varints(
-    raw: Bytes, pairs: _Pairs, at: Integers, bits: int
-) -> tuple[NDArray[np.uint64], Integers]:
-    """The unsigned varint at each place, of at most `bits`, and the place behind it."""
-    pair = pairs[at]
-    found, widths = _NUMBERS.take(pair).astype(np.uint64), _WIDTHS.take(pair)
-    at = at + widths
-    if np.count_nonzero(widths) == len(widths):
-        return found, at
-    more = np.flatnonzero(widths == 0)
-    at[more] += 2
-    shift = 14
-    while len(more):
-        place = at[more]
-        byte = raw[place]
-        if shift + 8 > bits and (byte >> (bits - shift)).any():
-            raise CorruptRecord(f"varint of more than {bits} bits")
-        found[more] |= (byte & 0x7F).astype(np.uint64) << np.uint64(shift)
-        at[more] = place + 1
-        more = more[byte > 127]
+def _varints(raw: Bytes, at: Integers, bits: int) -> tuple[Integers, Integers]:
+    """The bits of the unsigned varint at each place, at most `bits`, and the place behind it."""
+    found = raw.take(at).astype(np.int64)
+    at = at + 1
+    shift = 7
+    while np.count_nonzero(more := found >> shift):  # the mark that a byte follows
+        more &= 1
+        byte = raw.take(at, mode="clip") * more  # who runs over the end is caught at the next field
+        found += (byte - more) << shift
+        at += more
+        if shift + 7 > bits:
+            if np.count_nonzero(byte >> (bits - shift)):
+                raise CorruptRecord(f"varint of more than {bits} bits")
+            break
         shift += 7
     return found, at
 
 
-def _signed(raw: NDArray[np.uint64]) -> Integers:
+def _signed(raw: Integers) -> Integers:
     """Undo the zig-zag."""
-    found: Integers = (raw >> np.uint64(1)).view(np.int64) ^ -(raw & np.uint64(1)).view(np.int64)
+    found: Integers = (raw.view(np.uint64) >> 1).view(np.int64) ^ -(raw & 1)
     return found

@@ -8,11 +8,13 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from barnabas.records.array_reader import Arrays, decode_arrays
+from barnabas.records.array_reader import Arrays, decode_arrays, decode_together
 from barnabas.records.column_builder import encode_columns
 from barnabas.records.record import Columns, CorruptRecord, Headers, decode_columns
 
-SIZES = st.one_of(st.integers(-1, 5), st.integers(60, 70), st.integers(8_180, 8_200))
+SIZES = st.one_of(
+    st.integers(-1, 5), st.integers(60, 70), st.integers(8_180, 8_200), st.integers(9_990, 10_001)
+)
 TIMES = st.sampled_from((0, 1, -70, 9_000, -3_000_000, 1 << 40, (1 << 63) - 1, -(1 << 63)))
 HEADERS: list[Headers] = [(), (), (("a", b"1"),), (("a", None), ("é", b"x" * 200))]
 RECORDS = st.lists(
@@ -86,6 +88,14 @@ def test_a_length_beyond_all_bytes(size: int) -> None:
     while rest > 127:
         raw, rest = raw + bytes([rest & 127 | 128]), rest >> 7
     assert outcome(bytes([40, 0, 0, 0, 1]) + raw + bytes([rest]) + bytes(30), 1) == (None, None)
+
+
+def test_no_record_is_counted_to_another_batch() -> None:
+    two = encoded([(1, 1, 0, ())] * 2)
+    long = encoded([(1, 30, 0, ())])
+    assert len(decode_together([two, long], [2, 1]).offset_deltas) == 3
+    with pytest.raises(CorruptRecord):
+        decode_together([two, long], [1, 2])
 
 
 @given(RECORDS)

@@ -1,4 +1,4 @@
-"""Records of a fetched batch as arrays of numpy. Import this only where numpy is known to be there."""
+"""Records of fetched batches as arrays of numpy. Import this only where numpy is known to be there."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from barnabas.client.column import Column
 from barnabas.client.consumer.records import Buffers, offsets_of
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.array_builder import Integers
-from barnabas.records.array_reader import Arrays, Field, decode_arrays
+from barnabas.records.array_reader import Arrays, Field, decode_arrays, decode_together
+from barnabas.records.batch import BatchHeader
 from barnabas.records.record import Headers
+from barnabas.wire.primitives import Buffer
 
 
 class ArrayRecords:
@@ -65,10 +67,25 @@ def _column(data: bytes, field: Field) -> Column:
 
 def read_arrays(batch: FetchedBatch, limit: int) -> ArrayRecords:
     """The records of a batch, at most `limit` bytes of them. Raises `ClientError` for damage."""
-    arrays, header = batch.read(limit, decode_arrays), batch.header
-    if header.log_append_time:
-        timestamps = np.full(header.records_count, header.max_timestamp, np.int64)
+    return _placed(batch.read(limit, decode_arrays), [batch.header])
+
+
+def read_together(headers: Sequence[BatchHeader], payloads: Sequence[Buffer]) -> ArrayRecords:
+    """The records of batches that follow each other. Raises `CorruptRecord`."""
+    return _placed(decode_together(payloads, [each.records_count for each in headers]), headers)
+
+
+def _placed(arrays: Arrays, headers: Sequence[BatchHeader]) -> ArrayRecords:
+    """With the offsets and times that the headers of their batches give them."""
+    first, counts = headers[0], np.array([each.records_count for each in headers])
+
+    def spread(numbers: list[int]) -> Integers:
+        return np.array(numbers, np.int64).repeat(counts)
+
+    if first.log_append_time:
+        timestamps = spread([each.max_timestamp for each in headers])
     else:
-        timestamps = np.int64(header.base_timestamp) + arrays.timestamp_deltas
-    offsets = offsets_of(header, arrays.offset_deltas)  # type: ignore[arg-type]
+        timestamps = spread([each.base_timestamp for each in headers]) + arrays.timestamp_deltas
+    bases = spread([each.base_offset - first.base_offset for each in headers])
+    offsets = offsets_of(first, bases + arrays.offset_deltas)  # type: ignore[arg-type]
     return ArrayRecords(offsets, timestamps, arrays)

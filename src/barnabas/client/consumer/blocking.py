@@ -11,13 +11,14 @@ from typing import Any, TypeVar
 from barnabas.client.consumer.arguments import Configured
 from barnabas.client.consumer.decoding import MustAsk
 from barnabas.client.consumer.leases import OffsetAndMetadata
-from barnabas.client.consumer.records import Batch, Event, K, V, use_arrays
+from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
     Offsets,
     Running,
 )
+from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt

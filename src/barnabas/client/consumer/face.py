@@ -12,13 +12,14 @@ from typing import Any, TypeVar
 from barnabas.client.consumer.arguments import Configured
 from barnabas.client.consumer.decoding import MustAsk
 from barnabas.client.consumer.leases import OffsetAndMetadata
-from barnabas.client.consumer.records import Batch, Event, K, V, use_arrays
+from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
     Offsets,
     Running,
 )
+from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
@@ -161,6 +162,7 @@ class Consumer(Configured[K, V]):
                     yield event
                     if self._running is not running:
                         return
+                running.hand.finish()
             except MustAsk as must:
                 given = True
                 await asyncio.to_thread(must.ask)
@@ -199,8 +201,8 @@ class Consumer(Configured[K, V]):
     async def get_batch(
         self, max_records: int | None = None, *, timeout_ms: int = 1_000
     ) -> Batch | None:
-        """Records of one partition as columns, without an object per record: what is left of one
-        batch as it was produced, up to `max_records`. None when nothing came in time. Raises as
+        """Records of one partition as columns, without an object per record: one batch as it was
+        produced, or several small ones, up to `max_records`. None when nothing came in time. Raises as
         `get_many` does."""
         use_arrays()
         running = self._core()

@@ -6,13 +6,14 @@ An event counts as processed when the application asks for the next one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 
 from barnabas.client.consumer.engine import Engine
 from barnabas.client.consumer.leases import CommitRefused, Lease
-from barnabas.client.consumer.records import Batch, Event, decoded
+from barnabas.client.consumer.records import Batch, Event
+from barnabas.client.consumer.unpacking import WORTH_ARRAYS, decoded_run, use_arrays
+from barnabas.client.fetching.core import FetchedBatch
 
 Decode: TypeAlias = Callable[[Event], Event[Any, Any]]
 
@@ -45,7 +46,7 @@ class Hand:
         self._decode = decode
         self._limit = engine.config.max_inflated_batch_bytes
         self._share = engine.config.prefetch_bytes // 4
-        self._told_bytes = 0
+        self._told_bytes = self._decoded_records = 0
         self._piece: Piece | None = None
         self._touched: list[Lease] = []
 
@@ -92,8 +93,13 @@ class Hand:
                 self._pop()
                 self._give(lease, token, end)
             else:
-                made = decoded(batch, self._limit)
-                self._pop()
+                made, count = decoded_run(batch, self._following(token), self._limit)
+                end = ready[count - 1].batch.header.next_offset
+                for _ in range(count):
+                    self._pop()
+                self._decoded_records += len(made)
+                if self._decoded_records > WORTH_ARRAYS:
+                    use_arrays()
                 lease.leader_epoch = batch.header.leader_epoch
                 if len(made):
                     self._piece = Piece(lease, token, made, end)
@@ -101,9 +107,17 @@ class Hand:
                 self._give(lease, token, end)
         return None
 
+    def _following(self, token: object) -> Iterator[FetchedBatch]:
+        """What is ready behind the next batch, under the same token. By index: the core appends."""
+        ready = self._engine.ready
+        for index in range(1, len(ready)):
+            if ready[index].token is not token:
+                return
+            yield ready[index].batch
+
     def _pop(self) -> None:
         engine = self._engine
-        engine.taken_bytes += engine.ready.popleft().batch.header.size
+        engine.taken_bytes += engine.ready.popleft().batch.nbytes
         if engine.taken_bytes - self._told_bytes >= self._share:
             self._told_bytes = engine.taken_bytes
             self._soon(engine.fill)
@@ -159,24 +173,15 @@ class Hand:
         """The events of the next batch. Asking for the next says that one is processed.
 
         The iterator may be dropped: another one goes on behind the last event that it gave.
+        `finish` has to follow.
         """
         piece = self._next()
         if piece is None:
-            return
+            return iter(())
         lease, token, batch = piece.lease, piece.token, piece.batch
         rest = batch.cut(batch.index(lease.handed))
-        behind = chain((offset for offset in rest.offsets[1:]), (piece.end,))
         self._touched.append(lease)
-        events: Iterable[Event[Any, Any]] = rest.events()
+        events: Iterator[Event[Any, Any]] = rest.each()
         if self._decode is not None:
             events = map(self._decode, events)
-        last = lease.handed
-        for event, end in zip(events, behind, strict=True):
-            if not lease.go_on(token, last, end):
-                break
-            last = end
-            yield event
-        else:
-            lease.go_on(token, last, last)
-        if lease.token is None:
-            self._soon(self._engine.moved)
+        return lease.hand_out(token, events, [*rest.offsets[1:], piece.end])

@@ -7,13 +7,14 @@ that look at `token` and change the position in one step, under a lock of the co
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 
+T = TypeVar("T")
 Exclusive: TypeAlias = AbstractContextManager[object]
 UNKNOWN = -1
 """No position yet."""
@@ -111,15 +112,21 @@ class Lease:
             self.handed = end
             return True
 
-    def go_on(self, token: object, last: int, end: int) -> bool:
-        """The same, and what it got up to `last` is processed, unless it was sought meanwhile."""
-        with self._lock:
+    def hand_out(self, token: object, events: Iterable[T], ends: Iterable[int]) -> Iterator[T]:
+        """`give` for one event after the other, each up to its end. To ask for the next says that one
+        is processed, unless it was sought meanwhile."""
+        lock, last = self._lock, self.handed
+        for event, end in zip(events, ends, strict=True):
+            with lock:
+                if self.handed == last:
+                    self.processed = last
+                if self.token is not token:
+                    return
+                self.handed = last = end
+            yield event
+        with lock:
             if self.handed == last:
                 self.processed = last
-            if self.token is not token:
-                return False
-            self.handed = end
-            return True
 
     def take_back(self, token: object, offset: int) -> None:
         """What it got from `offset` on could not be given to it."""

@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from functools import cache, cached_property, partial
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol
 
 from barnabas.client.column import Column
-from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import BatchHeader
 from barnabas.records.record import (
-    COMPILED,
     Columns,
     Headers,
-    decode_columns,
     join,
-    record_times,
 )
 
 if TYPE_CHECKING:
@@ -34,9 +28,6 @@ else:
 
     K = TypeVar("K")
     V = TypeVar("V")
-
-FEW: Final = 150
-"""Fewer records than this are read one by one: numpy's calls would cost more."""
 
 
 class Event(NamedTuple, Generic[K, V]):
@@ -146,6 +137,10 @@ class Batch:
 
     def events(self) -> list[Event]:
         """The records one by one."""
+        return list(self.each())
+
+    def each(self) -> Iterator[Event]:
+        """The same, each made when it is taken."""
         rows = zip(
             repeat(self.topic),
             repeat(self.partition),
@@ -155,7 +150,7 @@ class Batch:
             self.values,
             self.headers,
         )
-        return list(map(tuple.__new__, repeat(Event), rows))
+        return map(tuple.__new__, repeat(Event), rows)
 
     def index(self, offset: int) -> int:
         """Of the first record at or behind an offset."""
@@ -210,35 +205,6 @@ class ListRecords:
         """All but the headers."""
         keys, values = (Column(*join(each)) for each in (self._columns.keys, self._columns.values))
         return Buffers(array("q", self.offsets), array("q", self.timestamps()), keys, values)
-
-
-@cache
-def use_arrays() -> None:
-    """Read batches with numpy from now on, if it is there. Its import takes a tenth of a second, so
-    that who reads events one by one does without, unless the program has it anyway."""
-    with suppress(ModuleNotFoundError):
-        import numpy  # noqa: F401
-
-
-def decoded(batch: FetchedBatch, limit: int) -> Batch:
-    """The records of a fetched batch that its reader wants; `limit` bounds their bytes.
-
-    Raises `ClientError` for damaged data.
-    """
-    header = batch.header
-    read: Callable[[FetchedBatch, int], Records] = _read_lists
-    if not COMPILED and header.records_count >= FEW and sys.modules.get("numpy"):
-        from barnabas.client.consumer.array_records import read_arrays
-
-        read = read_arrays
-    made = Batch(batch.topic, batch.partition, batch.time_type, read(batch, limit))
-    return made.cut(made.index(batch.first)) if header.base_offset < batch.first else made
-
-
-def _read_lists(batch: FetchedBatch, limit: int) -> ListRecords:
-    columns = batch.read(limit, decode_columns)
-    offsets = offsets_of(batch.header, columns.offset_deltas)
-    return ListRecords(offsets, columns, partial(record_times, batch.header))
 
 
 def offsets_of(header: BatchHeader, deltas: Sequence[int]) -> Sequence[int]:

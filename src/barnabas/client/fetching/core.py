@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from barnabas.client.config import FetchConfig
 from barnabas.client.errors import ClientError, error_code
-from barnabas.records.batch import BatchHeader, crc_valid, iter_batches
+from barnabas.records.batch import HEADER_SIZE, BatchHeader, crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_payload, read_records
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -61,6 +61,14 @@ class FetchedBatch(NamedTuple):
     header: BatchHeader
     first: int
     visible: bool
+    payload: Buffer | None = None
+    """Its records, once they are checked and inflated (`unpacked`); `data` is gone then."""
+
+    @property
+    def nbytes(self) -> int:
+        """What counts against `prefetch.bytes`; never nothing, however little is inside."""
+        size = self.header.size
+        return size if self.payload is None else max(size, len(self.payload))
 
     @property
     def time_type(self) -> str:
@@ -73,12 +81,32 @@ class FetchedBatch(NamedTuple):
         At most `limit` bytes of them when inflated. Raises `ClientError` for damaged data.
         """
         try:
-            if not crc_valid(self.data, self.at, self.header.size):
-                raise CorruptRecord("the batch does not match its CRC")
-            payload = read_payload(self.data, self.at, self.header, limit=limit)
-            return decode(payload, self.header.records_count)
+            return decode(bytes(self._payload(limit)), self.header.records_count)
         except CorruptRecord as error:
             raise _corrupt((self.topic, self.partition), self.header.base_offset, error) from error
+
+    def unpacked(self, limit: int) -> FetchedBatch:
+        """The same, with what `read` begins with done ahead. One that is damaged, or has more than
+        `limit` bytes inside, stays as it is: `read` tells when it is its turn."""
+        payload = self.try_payload(limit)
+        return self if payload is None else self._replace(data=b"", payload=payload)
+
+    def try_payload(self, limit: int) -> Buffer | None:
+        """Its records, checked and inflated; None where `read` would raise before it decodes."""
+        try:
+            return self._payload(limit)
+        except CorruptRecord:
+            return None
+
+    def _payload(self, limit: int) -> Buffer:
+        if self.payload is not None:
+            return self.payload
+        size = self.header.size
+        if not crc_valid(self.data, self.at, size):
+            raise CorruptRecord("the batch does not match its CRC")
+        if not self.header.codec and size <= limit:
+            return memoryview(self.data)[self.at + HEADER_SIZE : self.at + size]
+        return read_payload(self.data, self.at, self.header, limit=limit)
 
 
 class _Chunk:

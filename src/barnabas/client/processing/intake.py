@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from barnabas.client.consumer.engine import Delivery, Engine
 from barnabas.client.consumer.leases import Lease
-from barnabas.client.consumer.records import Batch, Event, decoded, nothing
+from barnabas.client.consumer.records import Batch, Event, nothing
+from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.fetching.core import TopicPartition
 
 
@@ -49,7 +50,7 @@ class Intake:
         engine = self._engine
         while engine.ready:
             delivery = engine.ready.popleft()
-            name, size = delivery.lease.name, delivery.batch.header.size
+            name, size = delivery.lease.name, delivery.batch.nbytes
             engine.taken_bytes += size
             self._nbytes[name] = self._nbytes.get(name, 0) + size
             self._queues.setdefault(name, deque()).append(delivery)
@@ -104,4 +105,4 @@ class Intake:
         return None
 
     def _drop(self, name: TopicPartition, queue: deque[Delivery]) -> None:
-        self._nbytes[name] -= queue.popleft().batch.header.size
+        self._nbytes[name] -= queue.popleft().batch.nbytes

@@ -12,6 +12,7 @@ import pytest
 from barnabas.client.consumer.engine import Delivery, Engine
 from barnabas.client.consumer.hand import Hand
 from barnabas.client.consumer.leases import Lease
+from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import read_header
@@ -87,6 +88,28 @@ def test_one_by_one(desk: Desk) -> None:
     desk.hand.finish()
     assert [event.offset for event in desk.hand.one_by_one()] == [2]
     assert (desk.lease.handed, desk.lease.processed) == (3, 3)
+
+
+def test_batches_that_are_read_together_move_position_and_memory_as_single_ones(desk: Desk) -> None:
+    use_arrays()
+    for base in (0, 100, 200):
+        desk.give(base, *[b"v"] * 100)
+    nbytes = sum(each.batch.nbytes for each in desk.engine.ready)
+    assert desk.offsets(150) == list(range(150))
+    assert desk.offsets(500) == list(range(150, 300))
+    assert (desk.lease.handed, desk.lease.processed) == (300, 150)
+    assert desk.engine.taken_bytes == nbytes
+
+
+def test_batches_of_two_leases_are_not_read_together(desk: Desk) -> None:
+    use_arrays()
+    first = desk.lease
+    desk.give(0, *[b"v"] * 100)
+    desk.lease = Lease(("t", 1), nullcontext())
+    desk.lease.move(100)
+    desk.give(100, *[b"v"] * 100)
+    desk.offsets(500)
+    assert (first.handed, desk.lease.handed) == (100, 200)
 
 
 def test_a_batch_that_begins_before_the_position_is_cut(desk: Desk) -> None:

@@ -12,7 +12,8 @@ import pytest
 
 from barnabas.client.column import Column
 from barnabas.client.consumer.array_records import ArrayRecords
-from barnabas.client.consumer.records import FEW, Batch, ListRecords, decoded, offsets_of
+from barnabas.client.consumer.records import Batch, ListRecords, offsets_of
+from barnabas.client.consumer.unpacking import FEW, decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.client.producer.columns import as_arrays, cut
@@ -43,7 +44,7 @@ def fetched(*, nulls: bool = True, first: int = 1_000) -> FetchedBatch:
 @pytest.fixture(params=["numpy", "lists"])
 def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type:
     """How batches are read in this test."""
-    monkeypatch.setattr("barnabas.client.consumer.records.COMPILED", False)  # then it is lists
+    monkeypatch.setattr("barnabas.client.consumer.unpacking.COMPILED", False)  # then it is lists
     if request.param == "numpy":
         return ArrayRecords
     monkeypatch.setitem(sys.modules, "numpy", None)

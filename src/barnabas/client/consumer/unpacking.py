@@ -1,0 +1,119 @@
+"""From fetched bytes to records: what is done ahead, what by numpy, and what for several batches at once."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import cache, partial
+from itertools import islice
+from typing import Final
+
+from barnabas.client.consumer.records import Batch, ListRecords, Records, offsets_of
+from barnabas.client.fetching.core import FetchedBatch
+from barnabas.records.record import COMPILED, CorruptRecord, decode_columns, record_times
+from barnabas.wire.primitives import Buffer
+
+FEW: Final = 150
+"""Fewer records than this are read one by one: numpy's calls would cost more."""
+WORTH_ARRAYS: Final = 100_000
+"""So many records take as long to read without numpy as its import does."""
+RUN_RECORDS: Final = 4_096
+RUN_BYTES: Final = 1 << 20
+RUN_BATCHES: Final = 64
+"""Batches are read together until one of these is reached."""
+AHEAD_BYTES: Final = 64 * 1024
+"""A smaller batch is inflated in less time than a thread waits for Python's lock afterwards."""
+
+
+@cache
+def use_arrays() -> None:
+    """Read batches with numpy from now on, if it is there. Its import takes a tenth of a second, so
+    that who reads few events does without, unless the program has it anyway."""
+    if not COMPILED:
+        with suppress(ModuleNotFoundError):
+            import numpy  # noqa: F401
+
+
+def _has_arrays() -> bool:
+    return not COMPILED and sys.modules.get("numpy") is not None
+
+
+def ahead(batch: FetchedBatch, limit: int) -> FetchedBatch:
+    """For the consumer's own thread: inflate a large batch, to at most `limit` bytes. Codecs run
+    without Python's lock, beside the application."""
+    header = batch.header
+    if header.codec and batch.visible and AHEAD_BYTES <= header.size <= RUN_BYTES:
+        return batch.unpacked(min(limit, RUN_BYTES))
+    return batch
+
+
+def decoded(batch: FetchedBatch, limit: int) -> Batch:
+    """The records of a fetched batch that its reader wants; `limit` bounds their bytes.
+
+    Raises `ClientError` for damaged data.
+    """
+    header = batch.header
+    if header.records_count >= FEW and _has_arrays():
+        from barnabas.client.consumer.array_records import read_arrays
+
+        return _wanted(batch, read_arrays(batch, limit))
+    columns = batch.read(limit, decode_columns)
+    offsets = offsets_of(header, columns.offset_deltas)
+    return _wanted(batch, ListRecords(offsets, columns, partial(record_times, header)))
+
+
+def decoded_run(
+    first: FetchedBatch, following: Iterable[FetchedBatch], limit: int
+) -> tuple[Batch, int]:
+    """`decoded` for `first` and, where that is cheaper, for some of those that follow it in its
+    partition; and how many batches these are. Raises only for damage in `first`."""
+    enough = first.header.records_count * RUN_BATCHES >= FEW
+    run = _run(first, following) if enough and _has_arrays() else []
+    payloads = _payloads(run, limit) if len(run) > 1 else []
+    if payloads:
+        from barnabas.client.consumer.array_records import read_together
+
+        headers = [each.header for each in run[: len(payloads)]]
+        with suppress(CorruptRecord):  # alone, each tells of its own
+            return _wanted(first, read_together(headers, payloads)), len(payloads)
+    return decoded(first, limit), 1
+
+
+def _run(first: FetchedBatch, following: Iterable[FetchedBatch]) -> list[FetchedBatch]:
+    """Those that may be handed out as one; none if they have too few records."""
+    run, last, count = [first], first.header, first.header.records_count
+    for batch in islice(following, RUN_BATCHES - 1):
+        header = batch.header
+        if (
+            count + header.records_count > RUN_RECORDS
+            or not (batch.visible and header.records_count)
+            or header.base_offset != last.next_offset
+            or header.leader_epoch != last.leader_epoch
+            or header.attributes != last.attributes
+        ):
+            break
+        run.append(batch)
+        last, count = header, count + header.records_count
+    return run if count >= FEW else []
+
+
+def _payloads(run: list[FetchedBatch], limit: int) -> list[Buffer]:
+    """Of the first ones, up to one that is damaged or very large."""
+    payloads: list[Buffer] = []
+    size = 0
+    for batch in run:
+        payload = batch.try_payload(min(limit, RUN_BYTES) if payloads else limit)
+        if payload is None:
+            break
+        payloads.append(payload)
+        size += len(payload)
+        if size + len(payload) > RUN_BYTES:  # the next is likely to be as large
+            break
+    return payloads
+
+
+def _wanted(first: FetchedBatch, records: Records) -> Batch:
+    """From where the reader stands."""
+    made = Batch(first.topic, first.partition, first.time_type, records)
+    return made.cut(made.index(first.first)) if first.header.base_offset < first.first else made

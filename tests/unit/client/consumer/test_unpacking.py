@@ -1,0 +1,114 @@
+"""Batches that are read together, or inflated ahead, give what they give alone."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+import numpy  # noqa: F401 (batches are read together only where it is loaded)
+import pytest
+
+from barnabas.client.consumer.records import Event
+from barnabas.client.consumer.unpacking import RUN_BYTES, ahead, decoded, decoded_run
+from barnabas.client.errors import ClientError
+from barnabas.client.fetching.core import FetchedBatch
+from barnabas.records.batch import read_header
+from barnabas.records.builder import build_batch, rebuild_batch
+from barnabas.records.compression import Codec
+from barnabas.records.record import read_records
+
+LIMIT = 1 << 24
+COUNT = 100
+
+
+@pytest.fixture(autouse=True)
+def as_the_pure_wheel(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("barnabas.client.consumer.unpacking.COMPILED", False)
+
+
+def fetched(base: int, size: int = 20, **options: Any) -> FetchedBatch:
+    """`COUNT` records with values of `size` bytes, half of them zeros."""
+    chance = Random(base)
+    values = [chance.randbytes(size // 2).ljust(size, b"\0") for _ in range(COUNT)]
+    rows = [(b"k", value, chance.randrange(10**6), ()) for value in values]
+    data = bytes(build_batch(rows, base_offset=base, **options))
+    return FetchedBatch("t", 0, data, 0, read_header(data), base, True)
+
+
+def damaged(batch: FetchedBatch) -> FetchedBatch:
+    return batch._replace(data=bytes(batch.data[:-1]) + b"\x55")
+
+
+def compacted(batch: FetchedBatch, kept: slice) -> FetchedBatch:
+    data = bytes(rebuild_batch(batch.header, read_records(batch.data, limit=LIMIT)[kept]))
+    return batch._replace(data=data, header=read_header(data))
+
+
+def alone(batches: list[FetchedBatch]) -> list[Event]:
+    return [event for batch in batches for event in decoded(batch, LIMIT).events()]
+
+
+def together(*batches: FetchedBatch) -> int:
+    """How many are read as one; that has the events which they have alone."""
+    made, count = decoded_run(batches[0], batches[1:], LIMIT)
+    assert made.events() == alone(list(batches[:count]))
+    return count
+
+
+@pytest.mark.parametrize("codec", list(Codec))
+def test_small_batches_are_read_together_from_where_the_reader_stands(codec: Codec) -> None:
+    first, *others = (fetched(base, codec=codec) for base in (500, 600, 700))
+    assert together(first._replace(first=530), *others) == 3
+
+
+def test_each_keeps_its_own_append_time() -> None:
+    assert together(fetched(0, log_append_time=5), fetched(100, log_append_time=9)) == 2
+
+
+@pytest.mark.parametrize("kept", [slice(1, None), slice(-1), slice(None, None, 3)])
+def test_gaps_of_compaction_stay(kept: slice) -> None:
+    assert together(fetched(0), compacted(fetched(100), kept), fetched(200)) == 3
+
+
+@pytest.mark.parametrize(
+    "third",
+    [
+        pytest.param(fetched(200)._replace(visible=False), id="aborted"),
+        pytest.param(fetched(201), id="behind a gap"),
+        pytest.param(fetched(200, leader_epoch=4), id="of another leader"),
+        pytest.param(fetched(200, log_append_time=5), id="another type of time"),
+        pytest.param(compacted(fetched(200), slice(0)), id="empty"),
+        pytest.param(damaged(fetched(200)), id="damaged"),
+        pytest.param(fetched(200, RUN_BYTES // COUNT), id="large"),
+    ],
+)
+def test_what_ends_a_run(third: FetchedBatch) -> None:
+    assert together(fetched(0), fetched(100), third, fetched(300)) == 2
+
+
+def test_good_records_come_before_the_error_of_a_batch_that_lies_about_its_count() -> None:
+    liar = fetched(100)
+    liar = liar._replace(header=liar.header._replace(records_count=COUNT + 1))
+    assert together(fetched(0), liar) == 1
+    with pytest.raises(ClientError, match="damaged data at offset 100"):
+        decoded_run(liar, [fetched(200)], LIMIT)
+
+
+def test_what_is_inflated_ahead_counts_as_what_it_has_become() -> None:
+    batch = fetched(0, 2_000, codec=Codec.LZ4)
+    inflated = ahead(batch, LIMIT)
+    assert batch.nbytes < COUNT * 2_000 < inflated.nbytes
+    assert alone([inflated]) == alone([batch])
+
+
+def test_trouble_ahead_is_told_when_the_batch_is_read() -> None:
+    batch = fetched(0, 2_000, codec=Codec.LZ4)
+    for each, limit in ((damaged(batch), LIMIT), (batch, 150_000)):
+        waiting = ahead(each, limit)
+        with pytest.raises(ClientError, match="damaged data at offset 0"):
+            decoded(waiting, limit)
+
+
+def test_little_is_inflated_ahead_whatever_a_batch_holds() -> None:
+    batch = fetched(0, RUN_BYTES // COUNT, codec=Codec.LZ4)
+    assert ahead(batch, LIMIT).payload is None
