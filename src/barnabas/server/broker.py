@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 T = TypeVar("T")
+TOO_MANY_CONFIGS = "a DescribeConfigs is refused in part: ask for fewer resources at once"
 
 
 class NodeAddress(NamedTuple):
@@ -129,9 +130,7 @@ class Broker:
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
         self.large_change = asyncio.Lock()
         metadata.admit = ConfigRoom(self).admit
-        self.too_many_configs = Refusals(
-            ports.clock, "a DescribeConfigs is refused in part: ask for fewer resources at once"
-        )
+        self.too_many_configs = Refusals(ports.clock, TOO_MANY_CONFIGS)
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 
