@@ -69,7 +69,7 @@ class Hosting:
         self._log_configs: dict[frozenset[tuple[str, str]], LogConfig] = {}
         """By what topics set, as long as no config changes."""
         self._adopt()
-        self._new: dict[tuple[str, int], bytes] = {}
+        self._new: OrderedDict[tuple[str, int], bytes] = OrderedDict()
         """Partitions whose directories are still to be made, with topic id."""
         self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
         """Partitions whose directories are still to be renamed."""
@@ -156,12 +156,18 @@ class Hosting:
 
     async def stop(self) -> None:
         """Finish the work on directories. Of very many new partitions most are left to the next
-        start, as after a crash: nothing was written to them."""
+        start, as after a crash: nothing was written to them. Not those that the metadata has no log
+        directory for: a start could not tell them from those of a disk that is away."""
         self._renames = RENAMES_AT_STOP
-        more = len(self._new) - AWAITED
-        if more > 0:
-            log.info("%s new, empty partitions get their directories at the next start", more)
-            self._new = dict(islice(self._new.items(), AWAITED))
+        left = [
+            key
+            for key in islice(self._new, AWAITED, None)
+            if (partition := self._image.topics.partition(*key)) and self._assigned(partition)
+        ]
+        for key in left:
+            del self._new[key]
+        if left:
+            log.info("%s new, empty partitions get their directories at the next start", len(left))
         await self.settled()
 
     async def settled(self) -> None:

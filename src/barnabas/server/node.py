@@ -374,7 +374,7 @@ class Node:
     # -- while running ---------------------------------------------------------------------------
 
     def _placed(self, placements: Placements, keys: Sequence[TopicPartition]) -> None:
-        if placements.placed(keys) and self._broker is not None:
+        if placements.placed(keys) and self._broker is not None and not self._stopping:
             self._broker.spawn(placements.report())
 
     def _sweep(self) -> None:

@@ -90,6 +90,19 @@ def test_neither_stop_nor_start_waits_for_all_directories() -> None:
     calm(scenario)
 
 
+def test_a_stop_leaves_nothing_that_looks_like_a_missing_disk(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("wide", WIDE)
+        s.node.overrides["log.dirs"] = "/data,/more,/third"
+        await s.restart()
+        assert [home.offline for home in s.broker.log_directories] == [None] * 3
+        assert "Traceback" not in caplog.text
+
+    calm(scenario, {"log.dirs": "/data,/more"})
+
+
 def test_deleted_partitions_share_syncs(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
