@@ -163,8 +163,7 @@ BUGS = (
         "server/coordinators/loading.py",
         "shard.replay_marker(header.producer_id, header.producer_epoch, commit=commit)",
         "pass",
-        (SEEDS,),
-        r"^\d+ violations|never|TimeoutError|not in time",
+        ("tests/unit/server/coordinators/test_loading.py::test_markers_are_replayed",),
     ),
     Bug(
         "a joined member is not missed",

@@ -67,8 +67,10 @@ def run(
 
     async def main() -> None:
         pairs = Pairs()
-        await scenario(pairs)
-        await pairs.network.close()
+        try:
+            await scenario(pairs)
+        finally:
+            await pairs.network.close()
 
     with asyncio.Runner(loop_factory=factory) as runner:
         runner.run(main())

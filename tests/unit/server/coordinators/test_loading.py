@@ -11,6 +11,7 @@ from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.records.batch import HEADER_SIZE, write_crc
 from barnabas.records.builder import build_batch
+from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.append import append_own
 from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, Doors, load_shard
 from barnabas.server.coordinators.turns import (
@@ -118,6 +119,18 @@ def test_a_turn_takes_few_records_even_when_time_stands_still() -> None:
         assert len(shard.numbers) == MANY
         assert max(turns.busy) <= LOOKS * RECORDS_AT_ONCE
         assert len(turns.busy) > 1
+
+    at_desk(scenario)
+
+
+def test_markers_are_replayed() -> None:
+    async def scenario(desk: Desk) -> None:
+        hosted, shard = await filled(desk, 1), Numbers()
+        ends = [(7, True), (8, False)]
+        for producer_id, commit in ends:
+            append_own(hosted, build_marker(producer_id, 0, EndMarker(commit, 0), 1))
+        await load(desk, hosted, shard, Turns(desk.broker.clock, NOBODY))
+        assert shard.markers == ends
 
     at_desk(scenario)
 
