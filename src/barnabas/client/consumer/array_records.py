@@ -12,7 +12,7 @@ from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.array_builder import Integers
 from barnabas.records.array_reader import Arrays, Field, decode_arrays, decode_together
 from barnabas.records.batch import BatchHeader
-from barnabas.records.record import Headers
+from barnabas.records.record import CorruptRecord, Headers
 from barnabas.wire.primitives import Buffer
 
 
@@ -72,7 +72,16 @@ def read_arrays(batch: FetchedBatch, limit: int) -> ArrayRecords:
 
 def read_together(headers: Sequence[BatchHeader], payloads: Sequence[Buffer]) -> ArrayRecords:
     """The records of batches that follow each other. Raises `CorruptRecord`."""
-    return _placed(decode_together(payloads, [each.records_count for each in headers]), headers)
+    counts = np.array([each.records_count for each in headers])
+    arrays = decode_together(payloads, counts.tolist())
+    # Offsets that are out of order would hide the records of the other batches, too.
+    deltas, ends = arrays.offset_deltas, counts.cumsum()
+    before = np.concatenate(([-1], deltas[:-1]))
+    before[ends[:-1]] = -1
+    beyond = deltas[ends - 1] > np.array([each.last_offset_delta for each in headers])
+    if np.count_nonzero(deltas <= before) or np.count_nonzero(beyond):
+        raise CorruptRecord("offsets do not rise within their batch")
+    return _placed(arrays, headers)
 
 
 def _placed(arrays: Arrays, headers: Sequence[BatchHeader]) -> ArrayRecords:

@@ -19,7 +19,6 @@ from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.leases import UNKNOWN, Lease, Leases, OffsetAndMetadata
 from barnabas.client.consumer.member import Core, Member
 from barnabas.client.consumer.starts import NoOffset, next_starts, starts
-from barnabas.client.consumer.unpacking import ahead
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
@@ -309,9 +308,13 @@ class Engine:
             except (ClientError, KafkaError, TimeoutError):
                 pass  # whoever is next repeats what was not committed
         gone = frozenset(name for name in partitions if name not in self.leases.closing)
-        if partitions - gone and self._member is not None:
+        if partitions - gone and self._group_managed:
             await self._tell("revoked", partitions - gone, self._left(deadline))
         self.leases.end(partitions)
+
+    @property
+    def _group_managed(self) -> bool:
+        return self._member is not None
 
     def _left(self, deadline: int) -> int:
         return max(deadline - self._clock.monotonic_ms(), 1)
@@ -478,8 +481,7 @@ class Engine:
                     break
                 lease = self.leases.held.get((batch.topic, batch.partition))
                 if lease is not None and lease.token is not None:
-                    batch = ahead(batch, self.config.max_inflated_batch_bytes)
-                    self._given_bytes += batch.nbytes
+                    self._given_bytes += batch.header.size
                     self.ready.append(Delivery(lease, lease.token, batch))
                     added += batch.header.size
         except (ClientError, KafkaError) as error:

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 from barnabas.client.consumer.engine import Engine
 from barnabas.client.consumer.leases import CommitRefused, Lease
 from barnabas.client.consumer.records import Batch, Event
-from barnabas.client.consumer.unpacking import WORTH_ARRAYS, decoded_run, use_arrays
+from barnabas.client.consumer.unpacking import Runs
 from barnabas.client.fetching.core import FetchedBatch
 
 Decode: TypeAlias = Callable[[Event], Event[Any, Any]]
@@ -44,9 +44,9 @@ class Hand:
         self._engine = engine
         self._soon = soon
         self._decode = decode
-        self._limit = engine.config.max_inflated_batch_bytes
+        self._runs = Runs(engine.config.max_inflated_batch_bytes)
         self._share = engine.config.prefetch_bytes // 4
-        self._told_bytes = self._decoded_records = 0
+        self._told_bytes = 0
         self._piece: Piece | None = None
         self._touched: list[Lease] = []
 
@@ -93,13 +93,10 @@ class Hand:
                 self._pop()
                 self._give(lease, token, end)
             else:
-                made, count = decoded_run(batch, self._following(token), self._limit)
+                made, count = self._runs.decoded(batch, self._following(token))
                 end = ready[count - 1].batch.header.next_offset
                 for _ in range(count):
                     self._pop()
-                self._decoded_records += len(made)
-                if self._decoded_records > WORTH_ARRAYS:
-                    use_arrays()
                 lease.leader_epoch = batch.header.leader_epoch
                 if len(made):
                     self._piece = Piece(lease, token, made, end)
@@ -117,7 +114,7 @@ class Hand:
 
     def _pop(self) -> None:
         engine = self._engine
-        engine.taken_bytes += engine.ready.popleft().batch.nbytes
+        engine.taken_bytes += engine.ready.popleft().batch.header.size
         if engine.taken_bytes - self._told_bytes >= self._share:
             self._told_bytes = engine.taken_bytes
             self._soon(engine.fill)

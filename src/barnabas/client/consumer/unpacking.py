@@ -1,4 +1,4 @@
-"""From fetched bytes to records: what is done ahead, what by numpy, and what for several batches at once."""
+"""From fetched bytes to records: what is read by numpy, and what for several batches at once."""
 
 from __future__ import annotations
 
@@ -22,8 +22,6 @@ RUN_RECORDS: Final = 4_096
 RUN_BYTES: Final = 1 << 20
 RUN_BATCHES: Final = 64
 """Batches are read together until one of these is reached."""
-AHEAD_BYTES: Final = 64 * 1024
-"""A smaller batch is inflated in less time than a thread waits for Python's lock afterwards."""
 
 
 @cache
@@ -31,21 +29,12 @@ def use_arrays() -> None:
     """Read batches with numpy from now on, if it is there. Its import takes a tenth of a second, so
     that who reads few events does without, unless the program has it anyway."""
     if not COMPILED:
-        with suppress(ModuleNotFoundError):
+        with suppress(ImportError):
             import numpy  # noqa: F401
 
 
 def _has_arrays() -> bool:
     return not COMPILED and sys.modules.get("numpy") is not None
-
-
-def ahead(batch: FetchedBatch, limit: int) -> FetchedBatch:
-    """For the consumer's own thread: inflate a large batch, to at most `limit` bytes. Codecs run
-    without Python's lock, beside the application."""
-    header = batch.header
-    if header.codec and batch.visible and AHEAD_BYTES <= header.size <= RUN_BYTES:
-        return batch.unpacked(min(limit, RUN_BYTES))
-    return batch
 
 
 def decoded(batch: FetchedBatch, limit: int) -> Batch:
@@ -63,21 +52,35 @@ def decoded(batch: FetchedBatch, limit: int) -> Batch:
     return _wanted(batch, ListRecords(offsets, columns, partial(record_times, header)))
 
 
-def decoded_run(
-    first: FetchedBatch, following: Iterable[FetchedBatch], limit: int
-) -> tuple[Batch, int]:
-    """`decoded` for `first` and, where that is cheaper, for some of those that follow it in its
-    partition; and how many batches these are. Raises only for damage in `first`."""
-    enough = first.header.records_count * RUN_BATCHES >= FEW
-    run = _run(first, following) if enough and _has_arrays() else []
-    payloads = _payloads(run, limit) if len(run) > 1 else []
-    if payloads:
-        from barnabas.client.consumer.array_records import read_together
+class Runs:
+    """Reads the batches of one consumer; `limit` bounds the bytes of each."""
 
-        headers = [each.header for each in run[: len(payloads)]]
-        with suppress(CorruptRecord):  # alone, each tells of its own
-            return _wanted(first, read_together(headers, payloads)), len(payloads)
-    return decoded(first, limit), 1
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._records = 0
+        self._alone = 0
+        """So many are read one by one: there is damage among them, which may be dear to find."""
+
+    def decoded(self, first: FetchedBatch, following: Iterable[FetchedBatch]) -> tuple[Batch, int]:
+        """`decoded` for `first` and, where that is cheaper, for some of those that follow it in its
+        partition; and how many batches these are. Raises only for damage in `first`."""
+        count = first.header.records_count
+        self._records += count
+        if self._records > WORTH_ARRAYS:
+            use_arrays()
+        if self._alone:
+            self._alone -= 1
+        elif count * RUN_BATCHES >= FEW and _has_arrays():
+            run = _run(first, following)
+            if len(run) > 1 and (payloads := _payloads(run, self._limit)):
+                from barnabas.client.consumer.array_records import read_together
+
+                headers = [each.header for each in run[: len(payloads)]]
+                try:
+                    return _wanted(first, read_together(headers, payloads)), len(payloads)
+                except CorruptRecord:
+                    self._alone = len(payloads) - 1
+        return decoded(first, self._limit), 1
 
 
 def _run(first: FetchedBatch, following: Iterable[FetchedBatch]) -> list[FetchedBatch]:

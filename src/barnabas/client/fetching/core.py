@@ -61,14 +61,6 @@ class FetchedBatch(NamedTuple):
     header: BatchHeader
     first: int
     visible: bool
-    payload: Buffer | None = None
-    """Its records, once they are checked and inflated (`unpacked`); `data` is gone then."""
-
-    @property
-    def nbytes(self) -> int:
-        """What counts against `prefetch.bytes`; never nothing, however little is inside."""
-        size = self.header.size
-        return size if self.payload is None else max(size, len(self.payload))
 
     @property
     def time_type(self) -> str:
@@ -85,12 +77,6 @@ class FetchedBatch(NamedTuple):
         except CorruptRecord as error:
             raise _corrupt((self.topic, self.partition), self.header.base_offset, error) from error
 
-    def unpacked(self, limit: int) -> FetchedBatch:
-        """The same, with what `read` begins with done ahead. One that is damaged, or has more than
-        `limit` bytes inside, stays as it is: `read` tells when it is its turn."""
-        payload = self.try_payload(limit)
-        return self if payload is None else self._replace(data=b"", payload=payload)
-
     def try_payload(self, limit: int) -> Buffer | None:
         """Its records, checked and inflated; None where `read` would raise before it decodes."""
         try:
@@ -99,8 +85,6 @@ class FetchedBatch(NamedTuple):
             return None
 
     def _payload(self, limit: int) -> Buffer:
-        if self.payload is not None:
-            return self.payload
         size = self.header.size
         if not crc_valid(self.data, self.at, size):
             raise CorruptRecord("the batch does not match its CRC")

@@ -50,7 +50,7 @@ class Intake:
         engine = self._engine
         while engine.ready:
             delivery = engine.ready.popleft()
-            name, size = delivery.lease.name, delivery.batch.nbytes
+            name, size = delivery.lease.name, delivery.batch.header.size
             engine.taken_bytes += size
             self._nbytes[name] = self._nbytes.get(name, 0) + size
             self._queues.setdefault(name, deque()).append(delivery)
@@ -105,4 +105,4 @@ class Intake:
         return None
 
     def _drop(self, name: TopicPartition, queue: deque[Delivery]) -> None:
-        self._nbytes[name] -= queue.popleft().batch.nbytes
+        self._nbytes[name] -= queue.popleft().batch.header.size

@@ -94,7 +94,7 @@ def test_batches_that_are_read_together_move_position_and_memory_as_single_ones(
     use_arrays()
     for base in (0, 100, 200):
         desk.give(base, *[b"v"] * 100)
-    nbytes = sum(each.batch.nbytes for each in desk.engine.ready)
+    nbytes = sum(each.batch.header.size for each in desk.engine.ready)
     assert desk.offsets(150) == list(range(150))
     assert desk.offsets(500) == list(range(150, 300))
     assert (desk.lease.handed, desk.lease.processed) == (300, 150)

@@ -1,4 +1,4 @@
-"""Batches that are read together, or inflated ahead, give what they give alone."""
+"""Batches that are read together give what they give alone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy  # noqa: F401 (batches are read together only where it is loaded)
 import pytest
 
 from barnabas.client.consumer.records import Event
-from barnabas.client.consumer.unpacking import RUN_BYTES, ahead, decoded, decoded_run
+from barnabas.client.consumer.unpacking import RUN_BYTES, Runs, decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import read_header
@@ -50,7 +50,7 @@ def alone(batches: list[FetchedBatch]) -> list[Event]:
 
 def together(*batches: FetchedBatch) -> int:
     """How many are read as one; that has the events which they have alone."""
-    made, count = decoded_run(batches[0], batches[1:], LIMIT)
+    made, count = Runs(LIMIT).decoded(batches[0], batches[1:])
     assert made.events() == alone(list(batches[:count]))
     return count
 
@@ -91,24 +91,26 @@ def test_good_records_come_before_the_error_of_a_batch_that_lies_about_its_count
     liar = liar._replace(header=liar.header._replace(records_count=COUNT + 1))
     assert together(fetched(0), liar) == 1
     with pytest.raises(ClientError, match="damaged data at offset 100"):
-        decoded_run(liar, [fetched(200)], LIMIT)
+        Runs(LIMIT).decoded(liar, [fetched(200)])
 
 
-def test_what_is_inflated_ahead_counts_as_what_it_has_become() -> None:
-    batch = fetched(0, 2_000, codec=Codec.LZ4)
-    inflated = ahead(batch, LIMIT)
-    assert batch.nbytes < COUNT * 2_000 < inflated.nbytes
-    assert alone([inflated]) == alone([batch])
+def shifted(batch: FetchedBatch, by: int) -> FetchedBatch:
+    """With records that claim the offsets of other batches."""
+    records = [r._replace(offset=r.offset + by) for r in read_records(batch.data, limit=LIMIT)]
+    data = bytes(rebuild_batch(batch.header, records))
+    return batch._replace(data=data, header=read_header(data))
 
 
-def test_trouble_ahead_is_told_when_the_batch_is_read() -> None:
-    batch = fetched(0, 2_000, codec=Codec.LZ4)
-    for each, limit in ((damaged(batch), LIMIT), (batch, 150_000)):
-        waiting = ahead(each, limit)
-        with pytest.raises(ClientError, match="damaged data at offset 0"):
-            decoded(waiting, limit)
+@pytest.mark.parametrize("by", [-1_000, -1, 1])
+def test_false_offsets_do_not_hide_the_records_of_a_neighbour(by: int) -> None:
+    assert together(fetched(0), shifted(fetched(100), by), fetched(200)) == 1
 
 
-def test_little_is_inflated_ahead_whatever_a_batch_holds() -> None:
-    batch = fetched(0, RUN_BYTES // COUNT, codec=Codec.LZ4)
-    assert ahead(batch, LIMIT).payload is None
+def test_damage_is_not_found_again_for_each_batch_before_it() -> None:
+    runs, bad = Runs(LIMIT), shifted(fetched(200), 1)
+    runs.decoded(fetched(0), [fetched(100), bad])
+    following = iter([bad])
+    runs.decoded(fetched(100), following)
+    assert list(following) == [bad]
+    runs.decoded(bad, [])
+    assert runs.decoded(fetched(300), [fetched(400)])[1] == 2
