@@ -81,7 +81,7 @@ BUGS = (
         "placements untold",
         "The controller does not learn which directory a replica is in.",
         "server/node.py",
-        "if placements.placed(keys) and self._broker is not None:",
+        "if placements.placed(keys) and self._broker is not None and not self._stopping:",
         "if placements.placed([]) and self._broker is not None:",
         (
             DIRECTORIES
