@@ -79,20 +79,27 @@ def members(node: Node, count: int, protocol: str, regex: str | None = None) -> 
             consumer.close()
 
 
+def described(node: Node) -> dict[str, Any]:
+    """The state and the epochs of the group."""
+    asked = run(node.address, "groups", "describe", GROUP, "-o", "json")
+    return dict(json.loads(asked.stdout)) if asked.returncode == 0 else {"state": "not there yet"}
+
+
 def view(node: Node, members: int) -> dict[str, Any]:
     """The group once it rests: epochs, members, what they own."""
     sh = Shell(node.address)
     waited = threading.Event()
     facts: dict[str, Any] = {}
     for _ in range(int(WAIT_SECONDS * 5)):
-        asked = run(node.address, "groups", "describe", GROUP, "-o", "json")
-        facts = json.loads(asked.stdout) if asked.returncode == 0 else {"state": "not there yet"}
+        facts = described(node)
         if facts["state"] == "Stable" and facts["members"] == members:
-            break
+            who = sorted(sh.json("groups", "members", GROUP), key=lambda each: str(each["member"]))
+            # A group is stable, too, while a member's regular expression is not resolved yet.
+            if all(each["partitions"] for each in who) and described(node) == facts:
+                break
         waited.wait(0.2)
     else:
         raise AssertionError(facts)
-    who = sorted(sh.json("groups", "members", GROUP), key=lambda each: str(each["member"]))
     assert sorted(p for each in who for p in each["partitions"]) == [
         f"{TOPIC}-{n}" for n in range(PARTITIONS)
     ]
