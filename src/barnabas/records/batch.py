@@ -31,6 +31,8 @@ APPEND_TIME_BIT: Final = 0x08
 TRANSACTIONAL_BIT: Final = 0x10
 CONTROL_BIT: Final = 0x20
 DELETE_HORIZON_BIT: Final = 0x40
+KNOWN_ATTRIBUTES: Final = 0x7F
+"""Kafka keeps only these where it changes the times of a header."""
 
 NO_PRODUCER_ID: Final = -1
 NO_PRODUCER_EPOCH: Final = -1
@@ -164,8 +166,8 @@ def assign(buf: bytearray | memoryview, pos: int, base_offset: int, leader_epoch
 
 def set_append_time(buf: bytearray | memoryview, pos: int, ms: int) -> None:
     """Make `ms` the time of every record of the batch at `pos` (LogAppendTime); new CRC."""
-    attributes = _ATTRIBUTES.unpack_from(buf, pos + ATTRIBUTES_OFFSET)[0] | APPEND_TIME_BIT
-    _ATTRIBUTES.pack_into(buf, pos + ATTRIBUTES_OFFSET, attributes)
+    attributes = _ATTRIBUTES.unpack_from(buf, pos + ATTRIBUTES_OFFSET)[0] & KNOWN_ATTRIBUTES
+    _ATTRIBUTES.pack_into(buf, pos + ATTRIBUTES_OFFSET, attributes | APPEND_TIME_BIT)
     _TIMESTAMP.pack_into(buf, pos + MAX_TIMESTAMP_OFFSET, ms)
     write_crc(buf, pos, _LENGTH.unpack_from(buf, pos)[0] + LOG_OVERHEAD)
 

@@ -21,11 +21,13 @@ from barnabas.records.batch import (
     CONTROL_BIT,
     HEADER,
     HEADER_SIZE,
+    KNOWN_ATTRIBUTES,
     LOG_OVERHEAD,
     MAGIC,
     MAGIC_OFFSET,
     NO_TIMESTAMP,
     BatchHeader,
+    write_crc,
 )
 from barnabas.records.builder import rebuild_payload, recode_batch
 from barnabas.records.checksum import crc32c
@@ -127,13 +129,17 @@ def check_produce(
     Header and records can disagree behind a good CRC; what is believed here: the count, the
     largest timestamp, and that inner offsets run from 0. For an honest `max_timestamp` the bound
     after now is Kafka's rule exactly: some record breaks it if and only if the largest does. A
-    header that claims less than its records hold slips through; one that claims more is walked.
+    header that claims less than its records hold slips through; one that claims more is walked,
+    and so is one that claims less than its own first timestamp: older sarama leaves it at -1, and
+    retention and the search by time go by it.
     """
     try:
         header = _unpack_header(buf)
     except StructError:
         return odd_bytes(buf), None, False
-    base, length, _, magic, crc, attributes, delta, _, latest, producer, _, sequence, count = header
+    base, length, _, magic, crc, attributes, delta, first, latest, producer, _, sequence, count = (
+        header
+    )
     size = length + LOG_OVERHEAD
     if magic != MAGIC or size != len(buf) or length < HEADER_SIZE - LOG_OVERHEAD:
         code = odd_bytes(buf)
@@ -163,6 +169,7 @@ def check_produce(
         or attributes & APPEND_TIME_BIT != 0
         or (codec != rules.codec and rules.codec >= 0)
         or latest - now_ms > rules.after_ms
+        or (latest < first and not rules.append_time)
     )
     return 0, _new(BatchHeader, header), must_walk
 
@@ -221,7 +228,7 @@ def walk(
         return WalkResult(_INVALID_RECORD, str(error), [], None)
     if found.errors:
         return _refusal(found)
-    return _replace(header, rules, data, found)
+    return _replace(buf, header, rules, data, found)
 
 
 class _Found:
@@ -296,7 +303,9 @@ def _time_error(header: BatchHeader, rules: ProduceRules, now_ms: int, time: int
     return None
 
 
-def _replace(header: BatchHeader, rules: ProduceRules, data: bytes, found: _Found) -> WalkResult:
+def _replace(
+    buf: Buffer, header: BatchHeader, rules: ProduceRules, data: bytes, found: _Found
+) -> WalkResult:
     """The verdict on a good batch, with its replacement where it may not stay as it is."""
     codec = header.codec if rules.codec == KEEP_CODEC else rules.codec
     in_order, latest = found.in_order, found.latest
@@ -308,9 +317,15 @@ def _replace(header: BatchHeader, rules: ProduceRules, data: bytes, found: _Foun
     ):
         return WalkResult(0, None, [], None)
     # Append time is for the caller to set; a producer's own claim of it is not kept.
-    changed = header._replace(attributes=header.attributes & ~APPEND_TIME_BIT, max_timestamp=latest)
+    attributes = header.attributes & KNOWN_ATTRIBUTES & ~APPEND_TIME_BIT
+    changed = header._replace(attributes=attributes, max_timestamp=latest)
+    if codec == header.codec and in_order:
+        mended = bytearray(buf[: header.size])
+        HEADER.pack_into(mended, 0, *changed)
+        write_crc(mended, 0, len(mended))
+        return WalkResult(0, None, [], mended)
     # Kafka encodes the records anew with the times that it read, all the same here.
-    same_time = header.log_append_time and (codec != header.codec or not in_order)
+    same_time = header.log_append_time
     if same_time:
         changed = changed._replace(base_timestamp=latest)
     if same_time or not in_order:

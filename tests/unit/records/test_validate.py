@@ -64,6 +64,20 @@ def walked(batch: bytes | bytearray, wanted: ProduceRules, limit: int = 1 << 20)
 
 
 @pytest.mark.parametrize("codec", range(5))
+def test_a_header_without_its_largest_timestamp_is_given_it(codec: int) -> None:
+    good = build_batch(ROWS, codec=codec)
+    sent = good[:35] + b"\xff" * 8 + good[43:]
+    write_crc(sent, 0, len(sent))
+    assert walked(sent, PLAIN).replacement == good
+
+
+def test_append_time_clears_attributes_that_nobody_knows() -> None:
+    batch = changed(21, 0x100, size=2)
+    set_append_time(batch, 0, NOW)
+    assert read_header(batch).attributes == 0x08
+
+
+@pytest.mark.parametrize("codec", range(5))
 def test_a_good_batch_passes_by_its_header(codec: int) -> None:
     batch = build_batch(ROWS, codec=codec, producer_id=5, producer_epoch=0, base_sequence=0)
     for buf in (batch, bytes(batch), memoryview(batch)):
