@@ -139,6 +139,7 @@ MIGRATION: Final = {
     "4 the migration policy": (f"{CONFIGS}.test_which_protocols_meet",),
     "4 online upgrade": (
         f"{MOVE}.test_the_first_member_of_the_new_protocol_converts_the_group",
+        f"{MOVE}.test_a_join_of_version_0_has_its_session_to_ask_for_its_assignment",
         f"{MOVE}.test_who_waits_for_a_rebalance_is_told_to_join_again",
         f"{MOVE}.test_an_upgrade_during_a_rebalance_leaves_no_partition_without_a_reader",
         f"{MOVE}.test_a_refused_upgrade_leaves_everybody_waiting",

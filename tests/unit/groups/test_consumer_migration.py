@@ -131,6 +131,14 @@ def test_the_first_member_of_the_new_protocol_converts_the_group() -> None:
     assert desk.consumers().classics == 2
 
 
+def test_a_join_of_version_0_has_its_session_to_ask_for_its_assignment() -> None:
+    desk = MigrationDesk()
+    desk.start("new")
+    joined = desk.join(protocols={"range": subscription(["t"])}, version=0, rebalance_ms=-1)
+    desk.advance(5_000)
+    assert joined.response.member_id in desk.consumers().members
+
+
 def test_who_waits_for_a_rebalance_is_told_to_join_again() -> None:
     desk = MigrationDesk()
     desk.classic()

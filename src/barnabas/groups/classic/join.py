@@ -169,7 +169,7 @@ def _add(
         request.group_instance_id,
         context.client_id,
         context.client_host,
-        _rebalance_timeout(request, context),
+        rebalance_timeout(request, context),
         request.session_timeout_ms,
         _protocols(request),
     )
@@ -186,7 +186,8 @@ def _add(
     rebalance_or_complete(state, group, effects, now)
 
 
-def _rebalance_timeout(request: JoinGroupRequest, context: RequestContext) -> int:
+def rebalance_timeout(request: JoinGroupRequest, context: RequestContext) -> int:
+    """In ms; version 0 has none, and its session time-out serves as one (KIP-62)."""
     return request.rebalance_timeout_ms if context.api_version >= 1 else request.session_timeout_ms
 
 
@@ -203,7 +204,7 @@ def _update(
         effects.reply(member.joining, refuse_join(ErrorCode.REBALANCE_IN_PROGRESS))
     group.set_protocols(member, _protocols(request))
     state.joining.add(group.group_id, member, context.connected)
-    member.rebalance_timeout_ms = _rebalance_timeout(request, context)
+    member.rebalance_timeout_ms = rebalance_timeout(request, context)
     member.session_timeout_ms = request.session_timeout_ms
     member.joining = ticket
 

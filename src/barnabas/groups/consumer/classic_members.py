@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.effects import Effects, Now, Ticket
+from barnabas.groups.classic.join import rebalance_timeout
 from barnabas.groups.classic.rebalance import refuse_join, refuse_sync
 from barnabas.groups.consumer.downgrade import downgrade, may_downgrade
 from barnabas.groups.consumer.embedded import read_subscription, version_of, write_assignment
@@ -164,7 +165,7 @@ def _updated(
     subscription: ConsumerProtocolSubscription,
 ) -> ConsumerMember:
     protocols = tuple(ClassicProtocol(p.name, bytes(p.metadata)) for p in request.protocols)
-    rebalance_ms = request.rebalance_timeout_ms
+    rebalance_ms = rebalance_timeout(request, context)
     return member._replace(
         instance_id=request.group_instance_id or member.instance_id,
         rack_id=subscription.rack_id or member.rack_id,
