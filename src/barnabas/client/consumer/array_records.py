@@ -67,7 +67,8 @@ def _column(data: bytes, field: Field) -> Column:
 
 def read_arrays(batch: FetchedBatch, limit: int) -> ArrayRecords:
     """The records of a batch, at most `limit` bytes of them. Raises `ClientError` for damage."""
-    return _placed(batch.read(limit, decode_arrays), [batch.header])
+    counts = np.array([batch.header.records_count])
+    return _placed(batch.read(limit, decode_arrays), [batch.header], counts)
 
 
 def read_together(headers: Sequence[BatchHeader], payloads: Sequence[Buffer]) -> ArrayRecords:
@@ -81,12 +82,12 @@ def read_together(headers: Sequence[BatchHeader], payloads: Sequence[Buffer]) ->
     beyond = deltas[ends - 1] > np.array([each.last_offset_delta for each in headers])
     if np.count_nonzero(deltas <= before) or np.count_nonzero(beyond):
         raise CorruptRecord("offsets do not rise within their batch")
-    return _placed(arrays, headers)
+    return _placed(arrays, headers, counts)
 
 
-def _placed(arrays: Arrays, headers: Sequence[BatchHeader]) -> ArrayRecords:
+def _placed(arrays: Arrays, headers: Sequence[BatchHeader], counts: Integers) -> ArrayRecords:
     """With the offsets and times that the headers of their batches give them."""
-    first, counts = headers[0], np.array([each.records_count for each in headers])
+    first = headers[0]
 
     def spread(numbers: list[int]) -> Integers:
         return np.array(numbers, np.int64).repeat(counts)
