@@ -326,4 +326,6 @@ def default_properties(
         "controller.listener.names": "CONTROLLER",
         "controller.quorum.bootstrap.servers": f"{literal}:{controller_port}",
         "log.dirs": data_dir,
+        # On a laptop and in a test every topic is new, and a client that is sent away pauses.
+        own.AUTO_CREATE_WAIT_MS: "5000",
     }

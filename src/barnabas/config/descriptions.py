@@ -14,6 +14,7 @@ BROKER: Final[Mapping[str, str]] = {
     "advertised.listeners": "The addresses that clients are told; the listeners' own where it is unset.",
     "auto.create.topics.enable": "Whether a client's look at a topic that is not there creates it.",
     "barnabas.ack.mode": "What an acknowledgement promises: synced to the disk, or in the page cache.",
+    "barnabas.auto.create.wait.ms": "How long a request waits for a topic that is made for it.",
     "barnabas.configs.max.bytes": "Memory for dynamic configs and client quotas.",
     "barnabas.group.members.max.bytes": "Memory for the members of all groups.",
     "barnabas.group.offsets.max.bytes": "Memory for the committed offsets of all groups.",

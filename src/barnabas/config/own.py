@@ -17,6 +17,7 @@ ACK_MODE: Final = "barnabas.ack.mode"
 VALIDATION: Final = "barnabas.validation"
 METRICS_LISTENER: Final = "barnabas.metrics.listener"
 SLOW_REQUEST_MS: Final = "barnabas.slow.request.ms"
+AUTO_CREATE_WAIT_MS: Final = "barnabas.auto.create.wait.ms"
 MEMBERS_BYTES: Final = "barnabas.group.members.max.bytes"
 OFFSETS_BYTES: Final = "barnabas.group.offsets.max.bytes"
 TRANSACTIONS_BYTES: Final = "barnabas.transactions.max.bytes"
@@ -29,6 +30,7 @@ PAGE_CACHE: Final = "page-cache"
 BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {
         ACK_MODE: ConfigKey(ACK_MODE, "string", SYNCED, ("in", (SYNCED, PAGE_CACHE))),
+        AUTO_CREATE_WAIT_MS: ConfigKey(AUTO_CREATE_WAIT_MS, "int", "0", ("range", 0, None)),
         METRICS_LISTENER: ConfigKey(METRICS_LISTENER, "string", "", ("listen-address",)),
         SLOW_REQUEST_MS: ConfigKey(SLOW_REQUEST_MS, "int", "1000", ("range", -1, None)),
         VALIDATION: ConfigKey(VALIDATION, "string", "header", ("in", ("header", "full"))),
@@ -43,7 +45,7 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
 )
 """Node-wide: what an acknowledgement promises, how much of a produced batch is checked, where
 metrics and health are asked for (empty: nowhere), which requests are worth a line in the log, how
-much clients can make the node keep."""
+much clients can make the node keep, how long a request waits for a topic that is made for it."""
 
 TOPIC: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {ACK_MODE: ConfigKey(ACK_MODE, "string", None, ("in", (SYNCED, PAGE_CACHE)), hidden=True)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.effects import Effects, Ticket
 from barnabas.groups.classic.describe import describe_group, unknown_group
@@ -14,6 +14,9 @@ from barnabas.wire.messages.list_groups_response import ListedGroup
 
 if TYPE_CHECKING:
     from barnabas.groups.state import GroupsState
+
+TOMBSTONE_BYTES: Final = 18
+"""What the tombstone of an offset takes in a batch, beside the names of its group and its topic."""
 
 
 def list_groups(state: GroupsState, states: list[str], types: list[str]) -> list[ListedGroup]:
@@ -34,6 +37,16 @@ def describe(state: GroupsState, group_id: str, version: int) -> DescribedGroup:
     """One classic group; others are unknown here."""
     group = state.classic(group_id)
     return unknown_group(group_id, version) if group is None else describe_group(group)
+
+
+def deletion_bytes(state: GroupsState, group_id: str) -> int:
+    """About what the tombstones of a group take, uncompressed; 0 for one that can't be deleted."""
+    group = state.groups.get(group_id)
+    if group is None or group.check_delete:
+        return 0
+    each = TOMBSTONE_BYTES + len(group_id.encode())
+    topics = state.offsets.of_group(group_id).items()
+    return each + sum((each + len(topic)) * len(partitions) for topic, partitions in topics)
 
 
 def delete_group(state: GroupsState, group_id: str, ticket: Ticket) -> Effects:

@@ -1,4 +1,5 @@
-"""Topics that are made because a client asked for them (`auto.create.topics.enable`)."""
+"""Topics that are made because a client asked for them (`auto.create.topics.enable`), or for a
+coordinator. Kafka sends that client away meanwhile; `barnabas.auto.create.wait.ms` lets it wait."""
 
 from __future__ import annotations
 
@@ -6,9 +7,11 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from barnabas.config.own import AUTO_CREATE_WAIT_MS
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
+from barnabas.server.coordinators.internal_topics import ensure_topic
 from barnabas.server.topic_creation import create
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 
 if TYPE_CHECKING:
@@ -20,10 +23,6 @@ if TYPE_CHECKING:
     from barnabas.server.request import Request
 
 log = logging.getLogger("barnabas.server")
-
-#: So long a request waits for topics that are made for it; afterwards its client comes back, as it
-#: has to with Kafka, which lets nobody wait.
-WAIT_MS: Final = 1_000
 
 #: Lines about topics that can't be made, in so long a time; the next one counts what had none.
 LINES: Final = 10
@@ -68,7 +67,7 @@ class AutoCreation:
 
     async def create(self, names: Sequence[str], request: Request) -> None:
         """Make topics within the quota of whoever asked for them. Returns when they are there or
-        refused, or after `WAIT_MS`; they are made nevertheless."""
+        refused, or when the wait is over; they are made nevertheless."""
         broker, loop = self._broker, asyncio.get_running_loop()
         if len(names) > MAX_RECORDS_PER_USER_OPERATION:
             self._refusals.tell(len(names), names[0], "they are too many at once")
@@ -77,7 +76,21 @@ class AutoCreation:
         if wanted:
             self._under_way.update(dict.fromkeys(wanted, loop.create_future()))
             broker.spawn(self._create(wanted, broker.mutations(request, strict_from=0)))
-        enough: asyncio.Future[None] = loop.create_future()
+        await self._wait(names)
+
+    async def create_internal(self, name: str) -> None:
+        """The same for the topic of a coordinator, which is within nobody's quota."""
+        if name not in self._under_way:
+            self._under_way[name] = asyncio.get_running_loop().create_future()
+            self._broker.spawn(self._create_internal(name))
+        await self._wait([name])
+
+    async def _wait(self, names: Sequence[str]) -> None:
+        broker = self._broker
+        wait_ms = broker.config.get_int(AUTO_CREATE_WAIT_MS)
+        if not wait_ms:
+            return
+        enough: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         left = dict.fromkeys(self._under_way[name] for name in names)
 
         def end() -> None:
@@ -91,7 +104,7 @@ class AutoCreation:
 
         for each in list(left):
             each.add_done_callback(made)
-        timer = broker.clock.call_later(WAIT_MS, end)
+        timer = broker.clock.call_later(wait_ms, end)
         try:
             await enough
         finally:
@@ -112,6 +125,17 @@ class AutoCreation:
             if refused:
                 self._refusals.tell(len(refused), refused[0].name, refused[0].error_message)
         finally:
-            for done in dict.fromkeys(self._under_way.pop(name) for name in names):
-                if not done.done():
-                    done.set_result(None)
+            self._done(names)
+
+    async def _create_internal(self, name: str) -> None:
+        try:
+            await ensure_topic(self._broker, name)
+        except KafkaError as error:
+            self._refusals.tell(1, name, str(error))
+        finally:
+            self._done([name])
+
+    def _done(self, names: list[str]) -> None:
+        for done in dict.fromkeys(self._under_way.pop(name) for name in names):
+            if not done.done():
+                done.set_result(None)

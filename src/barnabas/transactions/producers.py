@@ -105,6 +105,9 @@ def _bump(
         given = (producer_id, epoch + 1)
         if transaction.exhausted:
             given = (state.new_producer_id(), 0)
+    elif transaction.exhausted:
+        # As Kafka 4.3.1, for a repeated request too. A new instance of the producer gets on.
+        return Effects().reply(ticket, refuse_init(ErrorCode.UNKNOWN_SERVER_ERROR))
     elif asked == transaction.last_epoch:
         given, last = (producer_id, epoch), asked
     else:

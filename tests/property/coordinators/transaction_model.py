@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple, TypeAlias
 
 OK: Final = 0
+UNKNOWN_SERVER_ERROR: Final = -1
 COORDINATOR_LOAD_IN_PROGRESS, INVALID_REQUEST, INVALID_TXN_STATE = 14, 42, 48
 INVALID_PRODUCER_ID_MAPPING, INVALID_TRANSACTION_TIMEOUT, CONCURRENT_TRANSACTIONS = 49, 50, 51
 TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION = 53, 35
@@ -165,9 +166,11 @@ class TransactionModel:
             self._fence_and_abort(name, row)
             return (CONCURRENT_TRANSACTIONS, *NOBODY)
         if given and epoch != row["epoch"]:
+            if row["epoch"] >= HIGHEST - 1:
+                return (UNKNOWN_SERVER_ERROR, *NOBODY)
             if epoch != row["last"]:
                 return (PRODUCER_FENCED, *NOBODY)
-            # A retry. (Kafka answers UNKNOWN_SERVER_ERROR to it when the epochs are used up.)
+            # A retry.
             return self._initialized(name, row, row["id"], row["epoch"], epoch, timeout_ms)
         last = row["epoch"] if given else -1
         if row["epoch"] >= HIGHEST - 1:

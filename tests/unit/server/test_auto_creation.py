@@ -6,6 +6,8 @@ import pytest
 
 from barnabas.server.auto_creation import LINES, LINES_MS
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
+from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse
 from tests.unit.server.calm import Session, calm
@@ -15,6 +17,27 @@ async def look(s: Session, names: list[str]) -> set[int]:
     """Metadata of these topics: the error codes."""
     request = MetadataRequest([MetadataRequestTopic(name=name) for name in names])
     return {each.error_code for each in (await s.ask(request, MetadataResponse, 12)).topics}
+
+
+@pytest.mark.effect_of("barnabas.auto.create.wait.ms")
+@pytest.mark.parametrize(
+    ("wait_ms", "first"),
+    [
+        (0, {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.COORDINATOR_NOT_AVAILABLE}),
+        (1_000, {ErrorCode.NONE}),
+    ],
+)
+def test_who_makes_a_topic_comes_again_or_waits(wait_ms: int, first: set[int]) -> None:
+    async def codes(s: Session) -> set[int]:
+        found = await s.ask(FindCoordinatorRequest("g"), FindCoordinatorResponse, 3)
+        return {found.error_code, *await look(s, ["new"])}
+
+    async def scenario(s: Session) -> None:
+        assert await codes(s) == first
+        await s.sleep(1_000)
+        assert await codes(s) == {ErrorCode.NONE}
+
+    calm(scenario, {"barnabas.auto.create.wait.ms": str(wait_ms)})
 
 
 def test_names_that_collide_leave_few_lines(caplog: pytest.LogCaptureFixture) -> None:

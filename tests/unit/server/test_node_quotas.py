@@ -168,10 +168,10 @@ def test_scram_credentials_are_described_without_their_secrets() -> None:
         records = [credential("a", 2, 8192), credential("a", 1, 4096), credential("b", 1, 5000)]
         return Decision(records, None)
 
-    async def ask(s: Session, users: list[str] | None, port: int) -> list[object]:
+    async def ask(s: Session, users: list[str] | None) -> list[object]:
         asked = None if users is None else [UserName(user) for user in users]
         request = DescribeUserScramCredentialsRequest(asked)
-        answer = await s.ask(request, DescribeUserScramCredentialsResponse, 0, port=port)
+        answer = await s.ask(request, DescribeUserScramCredentialsResponse, 0)
         assert (answer.error_code, answer.error_message) == (0, "")
         return [
             (r.user, r.error_code, [(c.mechanism, c.iterations) for c in r.credential_infos])
@@ -180,13 +180,14 @@ def test_scram_credentials_are_described_without_their_secrets() -> None:
 
     async def scenario(s: Session) -> None:
         assert s.node.node is not None
-        assert await ask(s, None, 9092) == []
+        assert await ask(s, None) == []
         await s.node.node.broker.submit(decide)
         a, b = ("a", 0, [(1, 4096), (2, 8192)]), ("b", 0, [(1, 5000)])
-        for port in (9092, CONTROLLER_PORT):
-            assert await ask(s, None, port) == await ask(s, [], port) == [a, b]
-            found = await ask(s, ["b", "c"], port)
-            assert found == [b, ("c", ErrorCode.RESOURCE_NOT_FOUND, [])]
-            assert await ask(s, ["a", "a"], port) == [("a", ErrorCode.DUPLICATE_RESOURCE, [])]
+        assert await ask(s, None) == await ask(s, []) == [a, b]
+        assert await ask(s, ["b", "c"]) == [b, ("c", ErrorCode.RESOURCE_NOT_FOUND, [])]
+        assert await ask(s, ["a", "a"]) == [("a", ErrorCode.DUPLICATE_RESOURCE, [])]
+        request = DescribeUserScramCredentialsRequest([])
+        told = await s.ask(request, DescribeUserScramCredentialsResponse, 0, port=CONTROLLER_PORT)
+        assert told.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
 
     calm(scenario)

@@ -45,6 +45,7 @@ BEGINNING: Final = {
     ),
     "9 InitProducerId: the epochs are used up": (
         f"{INIT}.test_an_exhausted_epoch_gives_a_new_producer_id",
+        f"{INIT}.test_the_bump_to_the_last_epoch_cannot_be_repeated",
         f"{INIT}.test_the_producer_before_a_new_producer_id_may_repeat_itself",
         f"{INIT}.test_a_new_producer_id_of_another_instance_fences_the_former_producer",
     ),

@@ -172,6 +172,14 @@ def test_an_exhausted_epoch_gives_a_new_producer_id() -> None:
     assert d.transaction().previous_producer_id == FIRST_ID
 
 
+def test_the_bump_to_the_last_epoch_cannot_be_repeated() -> None:
+    d = Desk()
+    old = d.at_epoch(32765)
+    assert d.begin(of=old) == (FIRST_ID, 32766)
+    assert d.init(of=old).error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+    assert d.begin() == (FIRST_ID + 1, 0)
+
+
 def test_the_producer_before_a_new_producer_id_may_repeat_itself() -> None:
     d = Desk()
     old = d.at_epoch(32766)

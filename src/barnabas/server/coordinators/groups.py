@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.config.own import MEMBERS_BYTES, OFFSETS_BYTES
 from barnabas.coordinator.effects import Effects, Now
+from barnabas.groups.administration import deletion_bytes
 from barnabas.groups.classic.given import Given, GivenIds
 from barnabas.groups.classic.joining import JoiningMembers
 from barnabas.groups.consumer.assignors import CLASS_NAMES
 from barnabas.groups.consumer.group import Resolved
 from barnabas.groups.context import RequestContext
 from barnabas.groups.counters import GroupCounters
+from barnabas.groups.offsets.leftovers import deleted
 from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.settings import ConsumerGroupSettings, GroupSettings
 from barnabas.groups.shard import GroupShard
@@ -193,6 +195,10 @@ class GroupCoordinator:
         def decide(shard: GroupShard, now: Now, ticket: FutureTicket) -> Effects:
             del now
             number = self.runtime.partition_of(group_id)
+            # Kafka deletes in one batch, and refuses a group that does not fit into one.
+            limit = self.runtime.batch_limit(number)
+            if not self.runtime.codec and deletion_bytes(shard.state, group_id) > limit:
+                return Effects().reply(ticket, deleted(group_id, ErrorCode.UNKNOWN_SERVER_ERROR))
             effects = shard.delete_group(group_id, ticket, self.runtime.end_offset(number))
             if shard.untidy:
                 self._clear_up()

@@ -201,6 +201,12 @@ class CoordinatorRuntime(Generic[S]):
         assert hosted is not None
         return hosted.log.end_offset
 
+    def batch_limit(self, number: int) -> int:
+        """`max.message.bytes` of a partition that is at work here."""
+        hosted = self._slots[number].hosted
+        assert hosted is not None
+        return hosted.log.config.max_message_bytes
+
     def epoch(self, number: int) -> int:
         """The coordinator epoch of a partition that is at work here."""
         return self._slots[number].epoch

@@ -1,7 +1,7 @@
 """DeleteGroups (key 42), versions 0-2; broker listeners.
 
-v2 flexible. Errors, for each group: GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, and
-those of a coordinator.
+v2 flexible. Errors, for each group: GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND,
+UNKNOWN_SERVER_ERROR for tombstones beyond `max.message.bytes`, and those of a coordinator.
 """
 
 from __future__ import annotations

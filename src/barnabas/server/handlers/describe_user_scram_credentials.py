@@ -1,7 +1,8 @@
 """DescribeUserScramCredentials (key 50), version 0; broker and controller listeners (KIP-554).
 
 Tells mechanisms and iterations, never what a password could be guessed from. Top level:
-CLUSTER_AUTHORIZATION_FAILED. Per user: RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
+CLUSTER_AUTHORIZATION_FAILED; UNKNOWN_SERVER_ERROR at a controller, which in Kafka lists this API and
+does not serve it. Per user: RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
 """
 
 from __future__ import annotations
@@ -29,12 +30,9 @@ async def handle(
 ) -> DescribeUserScramCredentialsResponse:
     """The credentials of some users, or of all."""
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
-        code, text = ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed."
-        # As Kafka: the error once more for each user, who stays unnamed.
-        refused = [DescribeUserScramCredentialsResult("", code, text) for _ in message.users or ()]
-        return DescribeUserScramCredentialsResponse(
-            error_code=code, error_message=text, results=refused
-        )
+        return _refused(message, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
+    if request.connection.on_controller:
+        return _refused(message, ErrorCode.UNKNOWN_SERVER_ERROR, None)
     known: dict[str, list[CredentialInfo]] = {}
     async for (mechanism, user), credential in broker.slices.each(
         sorted(broker.image.scram.credentials.items())
@@ -48,6 +46,16 @@ async def handle(
             lambda user: _result(user, known.get(user), twice=user in again),
             await slices.distinct(asked),
         )
+    )
+
+
+def _refused(
+    message: DescribeUserScramCredentialsRequest, code: ErrorCode, text: str | None
+) -> DescribeUserScramCredentialsResponse:
+    """As Kafka: the error once more for each user, who stays unnamed."""
+    results = [DescribeUserScramCredentialsResult("", code, text) for _ in message.users or ()]
+    return DescribeUserScramCredentialsResponse(
+        error_code=code, error_message=text, results=results
     )
 
 

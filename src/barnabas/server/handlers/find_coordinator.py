@@ -3,8 +3,7 @@
 v1 key types; v3 flexible; v4 several keys, an error for each (KIP-699); v5 TRANSACTION_ABORTABLE; v6
 share coordinators (KIP-932), which are not built. Errors: GROUP_AUTHORIZATION_FAILED,
 TRANSACTIONAL_ID_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST for an unknown key
-type. Where Kafka answers COORDINATOR_NOT_AVAILABLE while it makes the internal topic, the answer
-here waits for it.
+type. The internal topic is made when it is first asked for (`auto_creation`).
 """
 
 from __future__ import annotations
@@ -13,12 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.placement import partition_for
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.internal_topics import (
-    CONSUMER_OFFSETS,
-    TRANSACTION_STATE,
-    ensure_topic,
-)
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, TRANSACTION_STATE
+from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import (
     Coordinator,
@@ -71,10 +66,8 @@ async def _find(broker: Broker, request: Request, kind: int, key: str) -> Coordi
     topic, resource, denied = _KINDS[kind]
     if not broker.allowed.resource(request, Operation.DESCRIBE, resource, key):
         return _nowhere(key, denied)
-    try:
-        await ensure_topic(broker, topic)
-    except KafkaError:
-        return _nowhere(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    if topic not in broker.image.topics.by_name:
+        await broker.auto_creation.create_internal(topic)
     node = _leader(broker, request, topic, key)
     if node is None:
         return _nowhere(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -82,8 +75,10 @@ async def _find(broker: Broker, request: Request, kind: int, key: str) -> Coordi
 
 
 def _leader(broker: Broker, request: Request, topic: str, key: str) -> NodeAddress | None:
-    partitions = broker.image.topics.by_name[topic].partitions
-    leader = partitions[partition_for(key, len(partitions))].leader
+    found = broker.image.topics.by_name.get(topic)
+    if found is None:
+        return None
+    leader = found.partitions[partition_for(key, len(found.partitions))].leader
     nodes = broker.nodes(request.connection)
     return next((node for node in nodes if node.id == leader), None)
 
