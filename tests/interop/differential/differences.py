@@ -111,6 +111,12 @@ LISTED: tuple[Listed, ...] = (
         "markers.topics.partition_indexes twice",
     ),
     Listed(
+        "DescribeUserScramCredentials of all users at a controller listener",
+        _unanswered("DescribeUserScramCredentials", "of users"),
+        "Kafka answers nothing",
+        "DescribeUserScramCredentials v0 of users",
+    ),
+    Listed(
         "a cursor of DescribeTopicPartitions near 2^31",
         _in("DescribeTopicPartitions", ".*", "cursor.partition_index 2147483647"),
         "Kafka's sum overflows",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from barnabas.wire.apis import API
@@ -95,6 +95,10 @@ class Duel:
             self.settle()
         return theirs
 
+    def compare_once(self, case: Case) -> None:
+        """A question whose second answer is another one than its first."""
+        self.compare_apart(case, case)
+
     def compare_apart(self, for_kafka: Case, for_ours: Case) -> None:
         """Requests that are the same but for what each node has named itself."""
         self.asked += 1
@@ -174,6 +178,8 @@ class Duel:
         place = Case("find", 10, 4, {"key_type": 1, "coordinator_keys": ["any"]})
         describe = Case("describe", 65, 0, {"transactional_ids": ["any"]})
         fetch = Case("fetch", 9, 7, {"group_id": "any", "topics": None})
+        for case in (find, place):
+            self.compare_once(replace(case, label="before its topic is there", valid=True))
         asked = (find, place, fetch, describe)
         for side in self.sides:
             deadline = time.monotonic() + SETTLED_SECONDS

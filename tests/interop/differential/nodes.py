@@ -15,6 +15,9 @@ SETTINGS = {
     "log.initial.task.delay.ms": "3600000",
     "group.initial.rebalance.delay.ms": "0",
     "group.consumer.assignment.interval.ms": "0",
+    "group.consumer.session.timeout.ms": "3600000",
+    "group.consumer.max.session.timeout.ms": "3600000",
+    "offsets.retention.check.interval.ms": "3600000",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
 }

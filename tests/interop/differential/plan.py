@@ -37,6 +37,15 @@ SINCE = {(3, "of all"): 1, (3, "by id"): 12, (20, "by id"): 6, (9, "of all"): 2}
 """First version in which a valid request is one."""
 
 
+def parts_the_nodes(case: Case) -> bool:
+    """Whether a listed difference may leave them in different states: such a request is sent once
+    those are compared. A static classic member takes the place of the last KIP-848 member where
+    broken requests of both protocols meet in one group."""
+    return any(case.key == key and case.label.endswith(f", {what}") for key, what in ONCE) or (
+        case.key == JOIN_GROUP and case.label.startswith("of a static member, group_id")
+    )
+
+
 def served() -> list[int]:
     """Keys of the APIs that a broker listener of ours serves: first those that change nothing."""
     keys = [key for key in RAW | DECODED if API[key].on_broker]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from typing import Any
 
 from barnabas.records.batch import APPEND_TIME_BIT, CONTROL_BIT, HEADER_SIZE
@@ -27,6 +28,8 @@ from tests.interop.kafka import HOST, BarnabasProcess, KafkaProcess, Node
 
 Plain = Any
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
+SHORT_UUID = re.compile(r"(?!A{22})[\w-]{22}")
+"""A member id that Kafka makes up in a consumer group."""
 NO_ID = bytes(16)
 JOINING = {11, 68}
 DESCRIBE_QUORUM, INIT_PRODUCER_ID, WRITE_TXN_MARKERS = 55, 22, 27
@@ -138,6 +141,19 @@ class Side:
         client.send(self.frame(case))
         return client
 
+    def repeat(self, case: Case, times: int) -> None:
+        """One request again and again, without a look at its answers."""
+        request = self.frame(case)
+        with closing(self.connect()) as client:
+            for _ in range(times):
+                client.send(request)
+                client.receive()
+
+    def stored(self, topic: str, partition: int) -> bytes | None:
+        """The segments of a partition as they are on disk, but for the broker's own times."""
+        files = sorted(self.node.directory.glob(f"data*/{topic}-{partition}/*.log"))
+        return _without_append_times(b"".join(path.read_bytes() for path in files))
+
     def close(self) -> None:
         """Close all connections."""
         for client in self._clients.values():
@@ -202,7 +218,8 @@ class Side:
         if isinstance(value, str):
             for symbol, own in self.members.items():
                 value = value.replace(own, symbol) if own else value
-            value = UUID.sub("uuid", value)
+            made_up = name == "member_id" and SHORT_UUID.fullmatch(value)
+            value = "uuid" if made_up else UUID.sub("uuid", value)
         return self._normal(name, value)
 
     def _symbol(self, value: bytes) -> str:

@@ -6,10 +6,12 @@ from typing import Any
 
 from tests.interop.differential.duel import MARKER, Duel
 from tests.interop.differential.sent import Case, producer, session, topic_id
-from tests.interop.differential.valid import DAY_0, batch, create, fetch_tree, produce
+from tests.interop.differential.valid import DAY_0, TOPICS, batch, create, fetch_tree, produce
 from tests.interop.differential.valid_groups import commit, join, member, sync
+from tests.interop.differential.valid_transactions import begin
 
 OWN, ANOTHER = "one", "another"
+LAST_EPOCH = 32_766
 
 
 def _offsets(name: str, *times: int) -> Case:
@@ -211,7 +213,49 @@ def static_members(duel: Duel) -> None:
     )
 
 
-STORIES = (topic_life, idempotence, fetch_sessions, groups, static_members)
+def made_by_a_look(duel: Duel) -> None:
+    """Metadata makes a topic: the answer meanwhile, and afterwards."""
+    for version in (0, 4, 13):
+        tree = {**_metadata(f"seen-{version}"), "allow_auto_topic_creation": True}
+        duel.compare_once(Case("that makes a topic", 3, version, tree, valid=True))
+        duel.settle()
+        duel.run([Case("of what it made", 3, version, tree, valid=True)])
+
+
+def large_group(duel: Duel) -> None:
+    """Groups whose tombstones just fit into one batch, and just don't."""
+    duel.run([create("wide", 40)])
+    for partitions in (33, 34):
+        group = str(partitions).ljust(30_000, "g")
+        for number in range(partitions):
+            part = {"partition_index": number, "committed_offset": 1}
+            tree = commit(group, topics=[{"name": "wide", "partitions": [part]}])
+            duel.run([Case("of a large group", 8, 9, tree, valid=True)])
+        duel.run([Case(f"of {partitions}", 42, 2, {"groups_names": [group]}, valid=True)])
+
+
+def at_the_controller(duel: Duel) -> None:
+    """What a controller listener lists and does not serve."""
+    for users in (None, [{"name": "u"}]):
+        duel.run([Case("of users", 50, 0, {"users": users}, listener="controller", valid=True)])
+
+
+def last_epoch(duel: Duel) -> None:
+    """A transactional id uses up the epochs of its producer id (KIP-360). Takes a minute."""
+    fresh = begin(transactional_id="worn")
+    for side in duel.sides:
+        side.repeat(Case("wear", 22, 4, fresh), LAST_EPOCH - 1)
+    worn = duel.compare(Case("before the last epoch", 22, 4, fresh, valid=True))
+    assert worn["producer_epoch"] == LAST_EPOCH - 1
+    for epoch in (LAST_EPOCH - 1, LAST_EPOCH - 1, 7, LAST_EPOCH):
+        tree = {**fresh, "producer_id": "<worn>", "producer_epoch": epoch}
+        duel.run([Case(f"at epoch {epoch}", 22, 4, tree, valid=True)])
+
+
+STORIES = (
+    *(topic_life, made_by_a_look, idempotence, fetch_sessions),
+    *(groups, static_members, large_group, at_the_controller),
+)
 
 
 def looks(duel: Duel) -> None:
@@ -239,10 +283,20 @@ def looks(duel: Duel) -> None:
         name = group["group_id"]
         duel.run(
             [
-                Case("a group", 15, 5, {"groups": [name]}),
-                Case("its offsets", 9, 7, {"group_id": name, "topics": None}),
+                Case(f"of {name:.30}", 15, 5, {"groups": [name]}),
+                Case(f"of {name:.30}", 69, 1, {"group_ids": [name]}),
+                Case(f"of {name:.30}", 9, 7, {"group_id": name, "topics": None}),
             ]
         )
+
+
+def files(duel: Duel) -> None:
+    """What both have on disk of the topics that most requests write to, byte for byte."""
+    for name, (partitions, _) in TOPICS.items():
+        assert duel.kafka.stored(name, 0)
+        for number in range(partitions):
+            stored = (side.stored(name, number) for side in duel.sides)
+            duel.judge(Case(f"files of {name}-{number}", 0, 12, {}), *stored)
 
 
 def _described(kind: int, names: list[str]) -> dict[str, Any]:

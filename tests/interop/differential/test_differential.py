@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, filterfalse
 from pathlib import Path
 from random import Random
 
@@ -20,7 +20,7 @@ from tests.interop.differential.differences import LISTED, listed
 from tests.interop.differential.duel import Difference, Duel
 from tests.interop.differential.nodes import both
 from tests.interop.differential.sent import Case
-from tests.interop.differential.stories import STORIES, looks
+from tests.interop.differential.stories import STORIES, files, last_epoch, looks
 from tests.interop.differential.valid_groups import VALID_GROUPS
 from tests.interop.kafka import REPOSITORY
 
@@ -99,12 +99,18 @@ def test_a_share_of_the_requests(duel: Duel, seed: int) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(3600)
 def test_all_requests_and_the_state_afterwards(duel: Duel) -> None:
+    last_epoch(duel)
     for key in plan.served():
         duel.run(plan.valid_cases(key))
     tell(duel)
     looks(duel)
-    duel.run(broken())
+    duel.run(filterfalse(plan.parts_the_nodes, broken()))
+    looks(duel)
+    files(duel)
+    duel.run(filter(plan.parts_the_nodes, broken()))
+    print(f"{duel.asked:,} requests, {len(LISTED)} listed differences")
     assert duel.asked > 5_000
     judge(duel)
 
