@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
+#: Topics that are being made, for all clients together: who does not wait can outrun the controller.
+UNDER_WAY_MAX: Final = MAX_RECORDS_PER_USER_OPERATION
+
 #: Lines about topics that can't be made, in so long a time; the next one counts what had none.
 LINES: Final = 10
 LINES_MS: Final = 10_000
@@ -69,10 +72,10 @@ class AutoCreation:
         """Make topics within the quota of whoever asked for them. Returns when they are there or
         refused, or when the wait is over; they are made nevertheless."""
         broker, loop = self._broker, asyncio.get_running_loop()
-        if len(names) > MAX_RECORDS_PER_USER_OPERATION:
+        wanted = [name for name in names[: UNDER_WAY_MAX + 1] if name not in self._under_way]
+        if max(len(names), len(wanted) + len(self._under_way)) > UNDER_WAY_MAX:
             self._refusals.tell(len(names), names[0], "they are too many at once")
             return
-        wanted = [name for name in names if name not in self._under_way]
         if wanted:
             self._under_way.update(dict.fromkeys(wanted, loop.create_future()))
             broker.spawn(self._create(wanted, broker.mutations(request, strict_from=0)))

@@ -293,3 +293,17 @@ def test_some_transactions_replace_offsets_on_a_full_node() -> None:
         assert not await producers[5].commit_offset(3, group=group)
 
     calm(scenario, QUICK | {OFFSETS: "1000000"})
+
+
+def test_the_log_tells_how_to_delete_a_very_large_group(caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t", 34)
+        await find(s)
+        for count, code in ((33, ErrorCode.NONE), (34, ErrorCode.UNKNOWN_SERVER_ERROR)):
+            group = "g" * 30_000
+            assert not any([await commit(s, group, index=index) for index in range(count)])
+            deleted = await s.ask(DeleteGroupsRequest([group]), DeleteGroupsResponse)
+            assert deleted.results[0].error_code == code
+
+    calm(scenario, QUICK)
+    assert "raise max.message.bytes of __consumer_offsets" in caplog.text

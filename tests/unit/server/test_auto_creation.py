@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from barnabas.server import auto_creation
 from barnabas.server.auto_creation import LINES, LINES_MS
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
@@ -38,6 +41,23 @@ def test_who_makes_a_topic_comes_again_or_waits(wait_ms: int, first: set[int]) -
         assert await codes(s) == {ErrorCode.NONE}
 
     calm(scenario, {"barnabas.auto.create.wait.ms": str(wait_ms)})
+
+
+def test_a_client_cannot_outrun_the_controller(monkeypatch: pytest.MonkeyPatch) -> None:
+    begun: list[object] = []
+
+    async def stalled(*arguments: object) -> None:
+        begun.append(arguments)
+        await asyncio.Event().wait()
+
+    async def scenario(s: Session) -> None:
+        for number in range(10):
+            assert await look(s, [f"t{number}"]) == {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
+
+    monkeypatch.setattr(auto_creation, "create", stalled)
+    monkeypatch.setattr(auto_creation, "UNDER_WAY_MAX", 3)
+    calm(scenario, {"barnabas.auto.create.wait.ms": "0"})
+    assert len(begun) == 3
 
 
 def test_names_that_collide_leave_few_lines(caplog: pytest.LogCaptureFixture) -> None:

@@ -203,7 +203,7 @@ def test_topics_that_are_looked_for_are_made_in_parts(
         records.clear()
         look = MetadataRequest([MetadataRequestTopic(name=name) for name in names()])
         with monkeypatch.context() as fewer:
-            fewer.setattr(auto_creation, "MAX_RECORDS_PER_USER_OPERATION", MANY - 1)
+            fewer.setattr(auto_creation, "UNDER_WAY_MAX", MANY - 1)
             found = await s.ask(look, MetadataResponse)
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert [(t.name, t.error_code) for t in found.topics] == [(n, unknown) for n in names()]

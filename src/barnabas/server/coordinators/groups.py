@@ -26,7 +26,7 @@ from barnabas.server.coordinators.repeats import KnownRequests
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
 from barnabas.server.coordinators.tickets import FutureTicket, RequestTicket
 from barnabas.server.limits import SUBSCRIBED_BYTES
-from barnabas.server.refusals import allowance_of
+from barnabas.server.refusals import Refusals, allowance_of
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -56,6 +56,11 @@ class GroupCoordinator:
         self._joining = JoiningMembers()
         self._clearing = False
         """Whether deleted topics and groups are being cleared up after."""
+        self._too_large = Refusals(
+            broker.clock,
+            "a group is not deleted: it has too many offsets for one batch; delete them topic by "
+            f"topic first, or raise max.message.bytes of {CONSUMER_OFFSETS}",
+        )
         members = allowance_of(broker, MEMBERS_BYTES, "members of groups", "groups list")
         offsets = allowance_of(broker, OFFSETS_BYTES, "committed offsets", "groups list")
 
@@ -198,6 +203,7 @@ class GroupCoordinator:
             # Kafka deletes in one batch, and refuses a group that does not fit into one.
             limit = self.runtime.batch_limit(number)
             if not self.runtime.codec and deletion_bytes(shard.state, group_id) > limit:
+                self._too_large.note()
                 return Effects().reply(ticket, deleted(group_id, ErrorCode.UNKNOWN_SERVER_ERROR))
             effects = shard.delete_group(group_id, ticket, self.runtime.end_offset(number))
             if shard.untidy:

@@ -42,13 +42,14 @@ async def handle(
     broker: Broker, request: Request, message: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
     """Where the coordinators of some groups or transactional ids are."""
+    tried: set[str] = set()
     if request.api_version >= BATCHED_FROM:
         found = [
-            await _find(broker, request, message.key_type, key)
+            await _find(broker, request, message.key_type, key, tried)
             async for key in broker.slices.each(message.coordinator_keys)
         ]
         return FindCoordinatorResponse(coordinators=found)
-    one = await _find(broker, request, message.key_type, message.key)
+    one = await _find(broker, request, message.key_type, message.key, tried)
     return FindCoordinatorResponse(
         error_code=one.error_code,
         error_message=ErrorCode(one.error_code).name,
@@ -58,7 +59,10 @@ async def handle(
     )
 
 
-async def _find(broker: Broker, request: Request, kind: int, key: str) -> Coordinator:
+async def _find(
+    broker: Broker, request: Request, kind: int, key: str, tried: set[str]
+) -> Coordinator:
+    """`tried`: internal topics that this request has asked for already."""
     if kind not in _KINDS:
         nowhere = _nowhere(key, ErrorCode.INVALID_REQUEST)
         nowhere.error_message = "" if kind == SHARE else f"there is no key type {kind}"
@@ -66,7 +70,8 @@ async def _find(broker: Broker, request: Request, kind: int, key: str) -> Coordi
     topic, resource, denied = _KINDS[kind]
     if not broker.allowed.resource(request, Operation.DESCRIBE, resource, key):
         return _nowhere(key, denied)
-    if topic not in broker.image.topics.by_name:
+    if topic not in broker.image.topics.by_name and topic not in tried:
+        tried.add(topic)
         await broker.auto_creation.create_internal(topic)
     node = _leader(broker, request, topic, key)
     if node is None:

@@ -3,8 +3,8 @@
 v4 auto-creation by request; v8-10 cluster authorized operations; v9 flexible; v10 topic ids; v12
 look-up by id; v13 top-level error. Per-topic errors: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
 INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED; per partition LEADER_NOT_AVAILABLE (v0-5:
-also for a missing listener) or LISTENER_NOT_FOUND. A topic that is being made is unknown
-(`auto_creation`).
+also for a missing listener) or LISTENER_NOT_FOUND. A topic that is being made is unknown,
+unless the request may wait for it (`auto_creation`).
 """
 
 from __future__ import annotations
