@@ -162,12 +162,14 @@ def test_static_members_crash_and_come_again_without_a_rebalance(
 ) -> None:
     program = NAMED[case.program]
     with Group(grouping, str(case)) as group:
-        names = ("left", "middle", "right")
 
         def join(name: str) -> Member:
             return group.join(program, case.assignor, instance=name, session_ms=LONG_MS)
 
-        left, middle, right = (join(name) for name in names)
+        # The leader stays: one of franz-go that comes again may ask for a rebalance itself.
+        left = join("left")
+        group.shared_by(left)
+        middle, right = join("middle"), join("right")
         group.shared_by(left, middle, right)
         before = group.generation(left, middle, right)
         middle.kill()

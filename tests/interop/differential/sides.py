@@ -151,7 +151,7 @@ class Side:
 
     def stored(self, topic: str, partition: int) -> bytes | None:
         """The segments of a partition as they are on disk, but for the broker's own times."""
-        files = sorted(self.node.directory.glob(f"data*/{topic}-{partition}/*.log"))
+        files = sorted(self.node.data.glob(f"{topic}-{partition}/*.log"))
         return _without_append_times(b"".join(path.read_bytes() for path in files))
 
     def close(self) -> None:

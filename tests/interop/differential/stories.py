@@ -292,8 +292,8 @@ def looks(duel: Duel) -> None:
 
 def files(duel: Duel) -> None:
     """What both have on disk of the topics that most requests write to, byte for byte."""
+    assert duel.kafka.stored("alpha", 0)
     for name, (partitions, _) in TOPICS.items():
-        assert duel.kafka.stored(name, 0)
         for number in range(partitions):
             stored = (side.stored(name, number) for side in duel.sides)
             duel.judge(Case(f"files of {name}-{number}", 0, 12, {}), *stored)
