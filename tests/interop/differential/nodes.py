@@ -18,6 +18,7 @@ SETTINGS = {
     "group.consumer.session.timeout.ms": "3600000",
     "group.consumer.max.session.timeout.ms": "3600000",
     "offsets.retention.check.interval.ms": "3600000",
+    "producer.id.expiration.check.interval.ms": "3600000",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
 }

@@ -16,7 +16,7 @@ from tests.interop.differential.valid_transactions import VALID_TRANSACTIONS
 
 ALL = {**VALID, **VALID_GROUPS, **VALID_TRANSACTIONS, **VALID_MEMBERS}
 
-PRODUCE, JOIN_GROUP, FIND_COORDINATOR = 0, 11, 10
+PRODUCE, OFFSET_COMMIT, JOIN_GROUP, FIND_COORDINATOR = 0, 8, 11, 10
 ADD_PARTITIONS, WRITE_MARKERS = 24, 27
 ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS = 33, 44
 
@@ -37,13 +37,19 @@ SINCE = {(3, "of all"): 1, (3, "by id"): 12, (20, "by id"): 6, (9, "of all"): 2}
 """First version in which a valid request is one."""
 
 
+PARTING = {
+    *ONCE,
+    # It takes the place of the last KIP-848 member, where broken requests meet in one group.
+    (JOIN_GROUP, "of a static member, group_id"),
+    # Ours looks for what has expired sooner while very many groups appear.
+    (OFFSET_COMMIT, "retention_time_ms"),
+}
+"""Parts of labels: differences of docs/compatibility.md leave the nodes in different states."""
+
+
 def parts_the_nodes(case: Case) -> bool:
-    """Whether a listed difference may leave them in different states: such a request is sent once
-    those are compared. A static classic member takes the place of the last KIP-848 member where
-    broken requests of both protocols meet in one group."""
-    return any(case.key == key and case.label.endswith(f", {what}") for key, what in ONCE) or (
-        case.key == JOIN_GROUP and case.label.startswith("of a static member, group_id")
-    )
+    """Whether a request is sent only once the states are compared."""
+    return any(case.key == key and what in case.label for key, what in PARTING)
 
 
 def served() -> list[int]:

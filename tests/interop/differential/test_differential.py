@@ -20,7 +20,7 @@ from tests.interop.differential.differences import LISTED, listed
 from tests.interop.differential.duel import Difference, Duel
 from tests.interop.differential.nodes import both
 from tests.interop.differential.sent import Case
-from tests.interop.differential.stories import STORIES, files, last_epoch, looks
+from tests.interop.differential.stories import STORIES, files, large_group, last_epoch, looks
 from tests.interop.differential.valid_groups import VALID_GROUPS
 from tests.interop.kafka import REPOSITORY
 
@@ -64,9 +64,9 @@ def judge(duel: Duel) -> None:
 
 def report(found: list[Difference]) -> str:
     """The first of each kind."""
-    kinds: dict[tuple[str, str], Difference] = {}
+    kinds: dict[tuple[str, str, str], Difference] = {}
     for each in found:
-        kinds.setdefault((each.api, each.path), each)
+        kinds.setdefault((each.api, each.path, f"{each.ours!r:.20}"), each)
     return "\n".join([f"{len(found)} differences", *map(str, [*kinds.values()][:SHOWN])])
 
 
@@ -95,6 +95,7 @@ def test_a_share_of_the_requests(duel: Duel, seed: int) -> None:
     picked = set(Random(seed).sample(range(len(cases)), SHARE))
     duel.run([c for n, c in enumerate(cases) if n in picked or shows_a_difference(c)])
     tell(duel)
+    large_group(duel)
     judge(duel)
 
 
@@ -110,6 +111,7 @@ def test_all_requests_and_the_state_afterwards(duel: Duel) -> None:
     looks(duel)
     files(duel)
     duel.run(filter(plan.parts_the_nodes, broken()))
+    large_group(duel)
     print(f"{duel.asked:,} requests, {len(LISTED)} listed differences")
     assert duel.asked > 5_000
     judge(duel)

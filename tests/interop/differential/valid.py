@@ -197,7 +197,7 @@ def _alter_configs() -> list[Base]:
     made = [create("conf-{n}")]
     return [
         ("of a topic", tree(2, "conf-{n}", "retention.ms", "900000"), made),
-        ("of a group", tree(32, "group-{n}", "consumer.session.timeout.ms", "50000"), []),
+        ("of a group", tree(32, "group-{n}", "consumer.session.timeout.ms", "3000000"), []),
         ("that are only checked", tree(2, "alpha", "retention.ms", "9", check=True), []),
     ]
 
