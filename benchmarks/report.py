@@ -201,6 +201,7 @@ def write_report(lines: list[Line], rounds: int) -> None:
 Kafka 4.3.1 with a heap of 1 GB, single nodes both, in one run on
 {machine()}; the clients ran on the same cores.
 Medians of {rounds} alternating rounds, each on a new topic. Events of 100 B unless said.
+[PROFILES.md](PROFILES.md) says where the time goes in rows of events that miss their goal.
 
 - Both nodes have their default settings, except that groups wait for nobody:
   `group.initial.rebalance.delay.ms=0`, `group.consumer.assignment.interval.ms=0`. Both keep metrics
