@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import os
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -71,7 +72,9 @@ def python_files(*roots: str) -> list[Path]:
     """All Python files below the given folders of the repository."""
     found: list[Path] = []
     for root in roots:
-        found.extend(sorted((REPOSITORY / root).rglob("*.py")))
+        for folder, inner, names in os.walk(REPOSITORY / root):
+            inner[:] = sorted(set(inner) - {"node_modules"})  # npm may be at work there
+            found.extend(Path(folder, name) for name in sorted(names) if name.endswith(".py"))
     return found
 
 
