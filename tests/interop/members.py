@@ -148,8 +148,8 @@ class Member:
 class Group:
     """A topic of twelve partitions under load, a group that reads it, and their history."""
 
-    def __init__(self, node: Node, name: str, patience: float = WAIT_SECONDS) -> None:
-        """`patience`: seconds to wait for what members are to do."""
+    def __init__(self, node: Node, name: str, patience: float = 2 * WAIT_SECONDS) -> None:
+        """`patience`: seconds to wait for what members are to do; that includes the start of JVMs."""
         self.node, self.name, self.topic = node, name, f"load-{name}"
         self._patience = patience
         self.events: list[Event] = []
