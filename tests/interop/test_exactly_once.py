@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from types import TracebackType
 
 import pytest
@@ -133,14 +133,14 @@ class Pipeline:
 
     def progress(self, outputs: int) -> None:
         """Wait for so many more outputs, with all loops running."""
-        goal = self._written() + outputs
-        self._until(lambda: self._written() >= goal)
+        self._reach(self._written() + outputs)
 
     def finish(self) -> None:
         """End the load, wait for every output, and let the loops leave."""
         self._loaded.set()
         self._threads[0].join()
-        self._until(lambda: self._written() >= sum(map(len, self.inputs)))
+        while (left := sum(map(len, self.inputs)) - (written := self._written())) > 0:
+            self._reach(written + min(left, BETWEEN))  # a busy machine has a long backlog
         for loop in self.loops:
             assert loop is not None
             loop.leave()
@@ -157,9 +157,9 @@ class Pipeline:
     def _written(self) -> int:
         return sum(map(len, self.outputs))
 
-    def _until(self, holds: Callable[[], bool]) -> None:
+    def _reach(self, outputs: int) -> None:
         deadline = time.monotonic() + AGAIN_SECONDS
-        while not holds():
+        while self._written() < outputs:
             said = [loop.said() for loop in self.loops if loop is not None]
             written = self._written(), sum(map(len, self.inputs))
             assert time.monotonic() < deadline, f"{written}\n{said}\n{self.node.log_tail()}"

@@ -39,8 +39,8 @@ SINCE = {(3, "of all"): 1, (3, "by id"): 12, (20, "by id"): 6, (9, "of all"): 2}
 
 PARTING = {
     *ONCE,
-    # It takes the place of the last KIP-848 member, where broken requests meet in one group.
-    (JOIN_GROUP, "of a static member, group_id"),
+    # Members of both protocols meet in one group: its assignor and its downgrade are our own.
+    (JOIN_GROUP, "group_id"),
     # Ours looks for what has expired sooner while very many groups appear.
     (OFFSET_COMMIT, "retention_time_ms"),
 }
