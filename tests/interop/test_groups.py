@@ -71,8 +71,6 @@ HALTED = (
     Case("barnabas", "cooperative-sticky"),
     Case("barnabas", "uniform", protocol="consumer"),
 )
-UNAWARE = ("kafkajs", "platformatic")
-"""Leaving does not tell these that they were put out: they would note a hand-over that was none."""
 HALTS = (0.3, 1.0, 3.5, 4.5, 6.0)
 """Seconds; a session has four."""
 LONG_MS = 60_000
@@ -134,11 +132,6 @@ def test_members_that_are_halted(grouping: Node, case: Case, seed: int) -> None:
             halts.append(threading.Thread(target=member.halt, args=(after, seconds)))
             halts[-1].start()
 
-        def recover() -> None:
-            for each in halts:
-                each.join()
-            group.shared_by(*members)
-
         for _ in range(6):
             what = drawn.choice(("halt", "halt", "leave", "kill", "join"))
             if what == "halt":
@@ -146,8 +139,6 @@ def test_members_that_are_halted(grouping: Node, case: Case, seed: int) -> None:
                     halt(member, 0.0, drawn.choice(HALTS))
                 time.sleep(drawn.choice((0.2, 1.0, 3.0, 5.0)))
             elif what == "leave" and len(members) > 2:
-                if case.program in UNAWARE:
-                    recover()
                 member = members.pop(drawn.randrange(len(members)))
                 halt(member, drawn.uniform(0.0, 0.05), drawn.choice((0.5, 1.5)))
                 member.leave()
@@ -158,7 +149,9 @@ def test_members_that_are_halted(grouping: Node, case: Case, seed: int) -> None:
                 group.shared_by(*members)
             if drawn.random() < 0.5:
                 group.shared_by(*members)
-        recover()
+        for each in halts:
+            each.join()
+        group.shared_by(*members)
         group.finish()
         group.check()
 

@@ -19,6 +19,15 @@ export class Notes {
     this.pending = null
     this.left = false
     this.leaving = new Promise(resolve => process.stdin.on('end', resolve).on('close', resolve).resume())
+    this.ran = performance.now()
+    this.halted = false
+    setInterval(() => this.tick(), 100).unref()
+  }
+
+  // Who did not run for most of a session may have been put out; leaving does not tell these clients.
+  tick () {
+    this.halted ||= performance.now() - this.ran > this.settings.session_ms * 0.75
+    this.ran = performance.now()
   }
 
   begin () {
@@ -49,7 +58,8 @@ export class Notes {
   // rebalance just then may be lost already.
   leave () {
     this.left = true
-    this.settle(this.pending === null ? 'revoked' : 'lost')
+    this.tick()
+    this.settle(this.pending === null && !this.halted ? 'revoked' : 'lost')
   }
 
   settle (event) {
