@@ -8,6 +8,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/types.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -20,14 +21,15 @@ __attribute__((constructor)) static void begin(void)
 {
     const char *number = getenv("NTH_CALL"), *path = getenv("NTH_CALL_TRACE");
     nth = number ? atol(number) : 0;
-    if (path) trace = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
+    if (path) trace = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
     unsetenv("LD_PRELOAD"); /* its children are no nodes */
 }
 
 static void count(char what)
 {
     long number = atomic_fetch_add(&calls, 1) + 1;
-    if (trace >= 0 && write(trace, &what, 1) < 0) abort();
+    /* At its own place: the thread with the number before may be killed before it writes. */
+    if (trace >= 0 && syscall(SYS_pwrite64, trace, &what, 1L, number - 1) < 0) abort();
     if (number == nth) kill(getpid(), SIGKILL);
 }
 
