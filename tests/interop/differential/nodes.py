@@ -19,6 +19,7 @@ SETTINGS = {
     "group.consumer.max.session.timeout.ms": "3600000",
     "offsets.retention.check.interval.ms": "3600000",
     "producer.id.expiration.check.interval.ms": "3600000",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "3600000",
     "offsets.topic.num.partitions": "2",
     "transaction.state.log.num.partitions": "2",
 }

@@ -8,7 +8,7 @@ from typing import Any
 from tests.interop.differential.sent import Case, topic_id
 from tests.interop.differential.valid import Base
 
-LONG_MS = 1_000_000
+LONG_MS = 1_800_000
 CLUB = "club-{n}"
 MEMBER = f"<{CLUB}>"
 PROTOCOL = {"name": "range", "metadata": b"\0\0\0\0\0\1\0\5alpha\xff\xff\xff\xff"}
