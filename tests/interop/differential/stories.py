@@ -12,6 +12,10 @@ from tests.interop.differential.valid_transactions import begin
 
 OWN, ANOTHER = "one", "another"
 LAST_EPOCH = 32_766
+UNSERVED = [
+    Case("of users", 50, 0, {"users": users}, listener="controller", valid=True)
+    for users in (None, [{"name": "u"}])
+]
 
 
 def _offsets(name: str, *times: int) -> Case:
@@ -237,8 +241,7 @@ def large_group(duel: Duel) -> None:
 
 def at_the_controller(duel: Duel) -> None:
     """What a controller listener lists and does not serve."""
-    for users in (None, [{"name": "u"}]):
-        duel.run([Case("of users", 50, 0, {"users": users}, listener="controller", valid=True)])
+    duel.run(UNSERVED)
 
 
 def last_epoch(duel: Duel) -> None:

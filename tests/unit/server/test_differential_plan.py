@@ -6,6 +6,7 @@ from barnabas.server.handlers import DECODED, RAW
 from barnabas.wire.apis import API
 from tests.interop.differential import plan
 from tests.interop.differential.differences import LISTED
+from tests.interop.differential.stories import UNSERVED
 
 
 def test_every_api_that_is_served_is_compared_with_kafka() -> None:
@@ -19,6 +20,7 @@ def test_every_api_that_is_served_is_compared_with_kafka() -> None:
 def test_each_listed_difference_has_a_case_that_shows_it() -> None:
     labels = [str(case) for key in plan.served() for case in plan.valid_cases(key)]
     labels += [str(case) for key in plan.served() for case in plan.broken_cases(key)]
+    labels += map(str, UNSERVED)
     assert len(labels) > 5_000
     for row in LISTED:
         assert any(row.example in label for label in labels), row.matter

@@ -420,7 +420,7 @@ def test_nobody_waits_for_long_for_a_topic_that_cannot_be_made(
         may_go_on.set_result(None)
         assert [topic.error_code for topic in (await asked).topics] == [0, 0]
 
-    calm(scenario)
+    calm(scenario, {"barnabas.auto.create.wait.ms": "1000"})
 
 
 def test_more_insync_replicas_than_replicas_are_not_asked_for() -> None:
