@@ -68,6 +68,7 @@ SETTINGS = {
 PLACES = frozenset(
     {
         "advertised.listeners",
+        "barnabas.auto.create.wait.ms",  # ours starts without a file here, and so sets it
         "controller.quorum.bootstrap.servers",
         "listeners",
         "log.dirs",
@@ -470,6 +471,8 @@ def test_documentation_is_ours_for_what_works_and_only_when_asked_for(both: Both
             }
             for node in (both.ours, both.kafkas)
         )
+        if kind == BROKER:
+            assert ours.pop("barnabas.auto.create.wait.ms")
         for config, text in ours.items():
             assert (text is not None) == _works(kind, config), config
             assert text is None or (kafkas[config] and text != kafkas[config])
