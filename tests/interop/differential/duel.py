@@ -96,7 +96,7 @@ class Duel:
         return theirs
 
     def compare_once(self, case: Case) -> None:
-        """A question whose second answer is another one than its first."""
+        """As `compare`, but never asked again: this read changes what the next one finds."""
         self.compare_apart(case, case)
 
     def compare_apart(self, for_kafka: Case, for_ours: Case) -> None:

@@ -257,8 +257,13 @@ def last_epoch(duel: Duel) -> None:
 
 
 STORIES = (
-    *(topic_life, made_by_a_look, idempotence, fetch_sessions),
-    *(groups, static_members, at_the_controller),
+    topic_life,
+    made_by_a_look,
+    idempotence,
+    fetch_sessions,
+    groups,
+    static_members,
+    at_the_controller,
 )
 
 
