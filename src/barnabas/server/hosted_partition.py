@@ -54,6 +54,7 @@ class HostedPartition:
         "_validate_all",
         "_watchers",
         "_written_acks",
+        "awaited",
         "counters",
         "gone",
         "index",
@@ -80,6 +81,8 @@ class HostedPartition:
         self.gone = ErrorCode.NONE
         self._acks: deque[tuple[int, Waiter]] = deque()
         self._written_acks: deque[tuple[int, Waiter]] = deque()
+        #: Where it enters itself when an acknowledgement begins to wait: a node's partitions share one.
+        self.awaited: dict[HostedPartition, None] = {}
         self._watchers: dict[tuple[int, PartitionKey], Watcher] = {}
         self._validate_all = validate_all
         self.rules = produce_rules(log.config, validate_all=validate_all)
@@ -141,10 +144,12 @@ class HostedPartition:
     def wait_committed(self, offset: int, waiter: Waiter) -> None:
         """Tell `waiter` when the high watermark has reached `offset` (acks=all)."""
         self._acks.append((offset, waiter))
+        self.awaited[self] = None
 
     def wait_written(self, offset: int, waiter: Waiter) -> None:
         """Tell `waiter` when everything below `offset` is in the log's files (acks=1)."""
         self._written_acks.append((offset, waiter))
+        self.awaited[self] = None
 
     def watch(self, watcher: Watcher, key: PartitionKey) -> None:
         """Tell `watcher` of every change until `unwatch`."""

@@ -29,6 +29,8 @@ class Partitions:
         #: Told of each partition before it is served.
         self.on_open: Callable[[HostedPartition], None] = lambda _: None
         self._hosted: dict[tuple[str, int], HostedPartition] = {}
+        #: Those at which an acknowledgement has waited since the last `expire`.
+        self._awaited: dict[HostedPartition, None] = {}
         self._opening: dict[tuple[str, int], asyncio.Future[None]] = {}
         self._broken: dict[tuple[str, int], ErrorCode] = {}
         #: Dropped while they were being opened: how that ends says nothing of what comes after.
@@ -72,6 +74,7 @@ class Partitions:
             return error.code
         else:
             self._hosted[key] = hosted
+            hosted.awaited = self._awaited
             self.on_open(hosted)
             return hosted
         finally:
@@ -109,7 +112,9 @@ class Partitions:
                 hosted.produced_as += (head,)
 
     def expire(self, now_ms: int) -> None:
-        """Answer acknowledgements that ran out of time."""
-        for hosted in self._hosted.values():
+        """Answer acknowledgements that ran out of time. Idle partitions cost nothing."""
+        for hosted in list(self._awaited):
             if hosted.waiting:
                 hosted.expire(now_ms)
+            else:
+                del self._awaited[hosted]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 import pytest
 
@@ -111,6 +112,30 @@ def test_who_waits_too_long_is_told_and_others_wait_on() -> None:
     world.settle()
     assert hasty.heard == [ErrorCode.REQUEST_TIMED_OUT]
     assert patient.heard == [ErrorCode.NONE]
+
+
+@pytest.mark.parametrize("wait", [HostedPartition.wait_committed, HostedPartition.wait_written])
+def test_a_sweep_looks_only_where_somebody_waits(
+    wait: Callable[[HostedPartition, int, Told], None],
+) -> None:
+    _, log, hosted = led()
+
+    async def load(topic: str, index: int) -> HostedPartition:
+        del topic, index
+        return hosted
+
+    partitions = Partitions(lambda *_: ErrorCode.NONE, load)
+    asyncio.run(partitions.open("t", 0))
+    append(log, [b"a"])
+    for deadline_ms in (10, 20):  # also after it was forgotten
+        assert not hosted.awaited
+        told = Told(deadline_ms)
+        wait(hosted, 1, told)
+        partitions.expire(deadline_ms - 1)
+        assert told.heard == []
+        partitions.expire(deadline_ms)
+        assert told.heard == [ErrorCode.REQUEST_TIMED_OUT]
+        partitions.expire(deadline_ms + 1)
 
 
 def test_all_who_wait_learn_that_a_partition_is_gone() -> None:
