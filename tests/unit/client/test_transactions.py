@@ -74,6 +74,28 @@ def test_an_abort_drops_what_waits_for_its_topic(broker: Served) -> None:
     assert committed(broker, "parked") == [b"kept"]
 
 
+def test_records_whose_keys_wait_to_be_hashed_share_the_fate_of_their_transaction(
+    broker: Served,
+) -> None:
+    broker.create_topic("piled", partitions=2)
+
+    async def main() -> None:
+        async with Producer(settings(broker, "piled"), linger_ms=60_000) as producer:
+            await producer.init_transactions()
+            await producer.partitions_for("piled")
+            await producer.begin_transaction()
+            dropped = [producer.send("piled", b"dropped", key=b"a%d" % n) for n in range(20)]
+            await producer.abort_transaction()
+            assert all(isinstance(each.exception(), ClientError) for each in dropped)
+            async with producer.transaction():
+                kept = [producer.send("piled", b"kept", key=b"b%d" % n) for n in range(20)]
+        in_first.extend(b"kept" for each in kept if each.result().partition == 0)
+
+    in_first: list[bytes] = []
+    asyncio.run(main())
+    assert committed(broker, "piled") == in_first != []
+
+
 def test_many_transactions_in_a_row(broker: Served) -> None:
     broker.create_topic("row")
     with sync.Producer(settings(broker, "row")) as producer:

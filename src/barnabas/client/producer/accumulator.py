@@ -13,7 +13,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.batches import Batch, BatchState
 from barnabas.client.producer.partitioner import Partitioner
-from barnabas.client.producer.rows import OWN_TIME, Group, Table, record_size
+from barnabas.client.producer.rows import LONG, OVERHEAD, OWN_TIME, Group, Table, record_size
 from barnabas.records.batch import HEADER_SIZE
 from barnabas.records.record import Headers
 
@@ -89,6 +89,15 @@ class Accumulator:
             load=load,
         )
 
+    def must_hash(self, topic: str, key: bytes) -> bool:
+        """Whether the topic is known, and the partition of this key (not empty) is not."""
+        partitioner = self._partitioners.get(topic)
+        return partitioner is not None and partitioner.must_hash(key)
+
+    def partitions(self, topic: str, keys: Sequence[bytes]) -> list[int]:
+        """The partition of each key of a topic for which `must_hash` said yes."""
+        return self._partitioners[topic].learn(keys)
+
     # -- records --
 
     @property
@@ -116,7 +125,11 @@ class Accumulator:
             partition = partitioner.of_null if key is None else partitioner.bound(key)
             if partition is None:
                 free, partition = True, partitioner.sticky
-        size = record_size(key, value, headers)
+        size = 0 if value is None else len(value)
+        if key is not None:
+            size += len(key)
+        # `record_size`, without a call for what most records are.
+        size = record_size(key, value, headers) if headers or size >= LONG else size + OVERHEAD
         if own_time:
             size += OWN_TIME
         batch = self._open.get((topic, partition))

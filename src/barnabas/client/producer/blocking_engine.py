@@ -45,7 +45,7 @@ class BlockingDelivery(Delivery):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the fate is known, up to `timeout` seconds; whether it is."""
-        if self.batch.done:
+        if self.done():
             return True
         self._engine.check_caller()
         latch = Latch()

@@ -83,7 +83,9 @@ class Delivery:
 
     def done(self) -> bool:
         """Whether its fate is known."""
-        return self.batch.done
+        batch = self.batch
+        # What only stood for its batch is done, too; another thread may see that.
+        return batch.done and batch is self.batch
 
     def exception(self) -> Exception | None:
         """Why it was not delivered; None if it was. Raises `RuntimeError` before that is known."""
@@ -91,7 +93,7 @@ class Delivery:
         return self._place()[0].error
 
     def _hear(self) -> None:
-        if not self.batch.done:
+        if not self.done():
             raise RuntimeError("the record is still on its way")
         self.batch.heard = True
 
@@ -134,7 +136,7 @@ class Delivery:
         def settled(known: Batch) -> None:
             if known is self.batch:
                 self._tell(callback)
-            else:  # it waited for its topic, and is in a batch now
+            else:  # it waited for its topic or its key's hash, and is in a batch now
                 self.watch(callback, heard=heard)
 
         batch.listeners.append(settled)

@@ -25,6 +25,7 @@ from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
 from barnabas.client.producer.transactions import Transactions
 from barnabas.host import HostPorts, compressing_threads, open_ports
+from barnabas.records.record import Headers
 
 
 class Producer(Configured[K, V]):
@@ -44,6 +45,8 @@ class Producer(Configured[K, V]):
         self._cluster: Cluster | None = None
         self._sender: Sender | None = None
         self._encoding: Encoding | None = None
+        self._headers: Headers = ()
+        """The last ones that were checked."""
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
 
     async def start(self) -> Producer[K, V]:
@@ -127,7 +130,11 @@ class Producer(Configured[K, V]):
             partition = as_partition(partition)
         if timestamp_ms is not None:
             as_time(timestamp_ms)
-        kept = as_headers(headers) if headers else ()
+        kept: Headers = ()
+        if headers:
+            kept = self._headers
+            if headers != kept:  # most programs send the same ones again and again
+                kept = self._headers = as_headers(headers)
         name: Any = key
         content: Any = value
         if self._encoding is not None:
@@ -140,14 +147,7 @@ class Producer(Configured[K, V]):
         if name is not None and type(name) is not bytes:
             name = as_bytes("key", name)
         try:
-            delivery = sender.try_send(
-                topic,
-                content,
-                name,
-                partition,
-                timestamp_ms,
-                kept,
-            )
+            delivery = sender.try_send(topic, content, name, partition, timestamp_ms, kept)
         except (RecordTooLarge, ValueError) as error:
             return Delivery(refused(topic, error), 0)
         if delivery is None:

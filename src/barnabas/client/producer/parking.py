@@ -56,19 +56,26 @@ class Parking:
         """The topic is known: its records go where they belong. Whether there were any."""
         place, parked = self._places.pop(topic, (None, []))
         for record in parked:
-            delivery, partition, key, value, stamp, headers = record
             self._records.buffered_bytes -= _size(record)
             try:
-                batch = self._records.append(
-                    topic, partition, key, value, stamp, headers, now, True
-                )
-                delivery.index, delivery.batch = batch.count - 1, batch
+                self.place(topic, record, now, True)
             except (RecordTooLarge, ValueError) as error:
-                delivery.batch = refused(topic, error)
-                self._failed(error)
+                record.delivery.batch = refused(topic, error)
         if place is not None:
             place.finish(None)
         return place is not None
+
+    def place(self, topic: str, record: Parked, now: int, own_time: bool) -> None:
+        """A record of a known topic goes to its batch. Raises as `Accumulator.append`."""
+        delivery, partition, key, value, stamp, headers = record
+        try:
+            batch = self._records.append(
+                topic, partition, key, value, stamp, headers, now, own_time
+            )
+        except (RecordTooLarge, ValueError) as error:
+            self._failed(error)
+            raise
+        delivery.index, delivery.batch = batch.count - 1, batch
 
     def fail(self, topic: str, error: Exception) -> Batch | None:
         """Nothing can be said of the topic: its records fail. The batch that stands for them."""

@@ -169,6 +169,18 @@ class Partitioner:
             found = self._keys[key] = self._hash.one(key) % self.count
         return found
 
+    def must_hash(self, key: bytes) -> bool:
+        """Whether `bound` would have to work it out for a key that is not empty."""
+        return self.count > 1 and not self._ignores_keys and key not in self._keys
+
+    def learn(self, keys: Sequence[bytes]) -> list[int]:
+        """`partitions`, and `bound` knows them from now on."""
+        found = self.partitions(keys)
+        if len(self._keys) + len(keys) > MAX_REMEMBERED_KEYS:
+            self._keys.clear()
+        self._keys.update(zip(keys, found, strict=True))
+        return found
+
     def partitions(self, keys: Sequence[bytes]) -> list[int]:
         """The partition of each key; none of them may be free (`is_free`)."""
         if self.count == 1:

@@ -13,7 +13,7 @@ from barnabas.client.chores import Chores
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import ClientError, RecordTooLarge
+from barnabas.client.errors import ClientError
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.accumulator import NEVER
 from barnabas.client.producer.batches import Batch
@@ -21,7 +21,6 @@ from barnabas.client.producer.calls import ask_identity
 from barnabas.client.producer.columns import as_arrays, cut, headers_of, known, lists_as_arrays
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.deliveries import (
-    NOWHERE,
     Deliveries,
     Delivery,
     Failures,
@@ -34,6 +33,7 @@ from barnabas.client.producer.parking import Parked, Parking
 from barnabas.client.producer.partitioner import BY_MURMUR2
 from barnabas.client.producer.requests import Requests
 from barnabas.client.producer.rows import Columns, check_size, checked, checked_lists
+from barnabas.client.producer.sorting import Sorting
 from barnabas.client.producer.transaction_core import State, TransactionCore
 from barnabas.client.producer.transactions import Transactions
 from barnabas.ports import Timer
@@ -41,6 +41,7 @@ from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
 _log = logging.getLogger("barnabas.client.producer")
+_new = object.__new__
 
 
 class Sender:
@@ -75,6 +76,7 @@ class Sender:
         """Topics, and new partitions of known ones, that records wait for."""
         self._unsent: dict[int, list[list[Batch]]] = {}
         self._parking = Parking(self._records, self._fails)
+        self._sorting = Sorting(self._records, self._config, self._clock.monotonic_ms)
         self._failures = Failures()
         self._fatal: Exception | None = None
         self._closed = False
@@ -157,29 +159,36 @@ class Sender:
             return None
         own_time = timestamp_ms is not None
         stamp = self._clock.wall_ms() if timestamp_ms is None else timestamp_ms
-        batch = records.add(topic, partition, key, value, stamp, headers, own_time)
-        if batch is None:
-            if not records.knows(topic, partition):
-                check_topic(topic)
-                delivery = into or Delivery(NOWHERE, 0)
-                parked = Parked(delivery, partition, key, value, stamp, headers)
-                if self._parking.park(topic, parked):
-                    self._topics.start(topic, partial(self._look_up, topic))
-                return delivery
-            now = self._clock.monotonic_ms()
-            try:
-                batch = records.append(topic, partition, key, value, stamp, headers, now, own_time)
-            except (RecordTooLarge, ValueError) as error:
-                self._fails(error)
-                raise
-        index = batch.count - 1
+        delivery = _new(Delivery) if into is None else into  # a third of the time of `Delivery(…)`
+        delivery.index = 0
+        sorting = self._sorting
+        if not (
+            key
+            and partition is None
+            and not own_time
+            and sorting.put(delivery, topic, key, value, stamp, headers)
+        ):
+            if sorting.piles:
+                sorting.sort(topic)
+            batch = records.add(topic, partition, key, value, stamp, headers, own_time)
+            if batch is None:
+                record = Parked(delivery, partition, key, value, stamp, headers)
+                self._without_batch(topic, record, own_time)
+            else:
+                delivery.index = batch.count - 1
+                delivery.batch = batch
         if records.has_news:
             self._look()
-        if into is None:
-            return Delivery(batch, index)
-        into.index = index
-        into.batch = batch
-        return into
+        return delivery
+
+    def _without_batch(self, topic: str, record: Parked, own_time: bool) -> None:
+        """No open batch takes it: it begins one, or waits for its topic."""
+        if self._records.knows(topic, record.partition):
+            self._parking.place(topic, record, self._clock.monotonic_ms(), own_time)
+            return
+        check_topic(topic)
+        if self._parking.park(topic, record):
+            self._topics.start(topic, partial(self._look_up, topic))
 
     def refuse(self, delivery: Delivery, topic: str, error: Exception) -> None:
         """A record that was promised and cannot be sent: its delivery, `flush` and the transaction
@@ -232,14 +241,7 @@ class Sender:
         if not self._records.knows(topic, partition):
             await self.prepare(topic)
         while True:
-            delivery = self.try_send(
-                topic,
-                value,
-                key=key,
-                partition=partition,
-                timestamp_ms=timestamp_ms,
-                headers=headers,
-            )
+            delivery = self.try_send(topic, value, key, partition, timestamp_ms, headers)
             if delivery is not None:
                 return delivery
             await self.room()
@@ -287,6 +289,7 @@ class Sender:
                 raise self._fatal
             if self._transaction is not None:
                 self._transaction.require(State.OPEN)
+            self._sorting.sort(topic)
             now = self._clock.monotonic_ms()
             deliveries.pieces += records.extend(topic, number, chunk, now)
             if records.has_news:
@@ -338,6 +341,7 @@ class Sender:
 
     async def _quiesce(self) -> None:
         await all_settled(self._parking.places())
+        self._sorting.sort_all()
         self._core.close_batches()
         waiting = self._core.unfinished()
         self._pump()
@@ -369,6 +373,8 @@ class Sender:
         """Send what may be sent, start chores that are due, set the timer for the rest."""
         if self._closed or self._pumping:
             return
+        self._sorting.sort_all()
+        self._records.next_look_ms = NEVER  # until there is a timer again, no pile may begin
         now = self._clock.monotonic_ms()
         if self._config.compression:
             self._core.close_lingered(now)
@@ -417,6 +423,7 @@ class Sender:
         self._abandon(self._fatal)
 
     def _abandon(self, error: Exception) -> None:
+        self._sorting.sort_all()
         self._core.abandon(error)
         self._parking.fail_all(error)
         waiting, self._room = self._room, []
@@ -437,6 +444,7 @@ class Sender:
 
     def _drop(self, error: Exception) -> None:
         self._parking.fail_all(error)
+        self._sorting.sort_all()
         self._core.drop_unsent(error)
 
     async def _fetch_identity(self) -> None:
