@@ -70,12 +70,22 @@ async def barnabas_buffers(topic: Topic, watch: Watch) -> None:
     await consumer.stop()
 
 
+async def _each(consumer: Any, watch: Watch) -> None:
+    """The watch hears of the first and the last only: a call for each would be measured, too."""
+    step = left = 1
+    async for event in consumer:
+        if event.value is not None:
+            left -= 1
+            if not left:
+                if watch.saw(step):
+                    return
+                step = left = watch.left
+
+
 async def barnabas_each(topic: Topic, watch: Watch) -> None:
     """`async for`."""
     consumer = await _ours(topic)
-    async for event in consumer:
-        if event.value is not None and watch.saw(1):
-            break
+    await _each(consumer, watch)
     await consumer.stop()
 
 
@@ -107,9 +117,7 @@ async def aiokafka(topic: Topic, watch: Watch) -> None:
     consumer = AIOKafkaConsumer(bootstrap_servers=topic.address, auto_offset_reset="earliest")
     consumer.assign([TopicPartition(topic.name, number) for number in range(topic.partitions)])
     await consumer.start()
-    async for event in consumer:
-        if event.value is not None and watch.saw(1):
-            break
+    await _each(consumer, watch)
     await consumer.stop()
 
 

@@ -7,11 +7,12 @@ import statistics
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 from benchmarks.clients import consuming, latency, memory, producing
 from benchmarks.clients.scenes import SCENES, Scene
@@ -36,6 +37,7 @@ SLOWER = {
 }
 """How many times fewer events these get, so that a run takes as long as the others'."""
 
+Place = TypeVar("Place", Scene, None)
 Figures = Mapping[str, float]
 Samples = dict[tuple[Scene | None, str], Figures]
 """Medians by scene and client; the latencies are in no scene."""
@@ -85,21 +87,24 @@ def _share(client: str, count: int) -> int:
 
 
 def _rounds(
-    module: Any, rounds: int, jobs: Callable[[Worker, str], Mapping[Scene | None, Figures]]
+    module: Any,
+    rounds: int,
+    scenes: Sequence[Place],
+    job: Callable[[Worker, str, Place], Figures],
 ) -> Samples:
-    """Each client does its jobs once in each round, and once before, to warm up; the order changes from
-    round to round."""
+    """In each round one scene after the other, and in it all clients, so that what is compared meets
+    the same mood of the machine. The order changes from round to round; one before is to warm up."""
     seen: dict[tuple[Scene | None, str], list[Figures]] = defaultdict(list)
     with ExitStack() as stack:
         workers = {
             client: stack.enter_context(Worker(module.__name__, client))
             for client in module.CLIENTS
         }
-        for number in range(rounds + 1):
+        for number, scene in product(range(rounds + 1), scenes):
             for client in list(workers) if number % 2 else reversed(workers):
-                for scene, figures in jobs(workers[client], client).items():
-                    if number > 0:
-                        seen[scene, client].append(figures)
+                figures = job(workers[client], client, scene)
+                if number > 0:
+                    seen[scene, client].append(figures)
     return {
         place: {name: statistics.median(one[name] for one in each) for name in each[0]}
         for place, each in seen.items()
@@ -109,17 +114,13 @@ def _rounds(
 def producers(target: Target, events: int, rounds: int) -> Samples:
     """Everybody sends the same to new topics."""
 
-    def jobs(worker: Worker, client: str) -> Mapping[Scene | None, Figures]:
-        found: dict[Scene | None, Figures] = {}
-        for scene in SCENES:
-            topic = target.topic(scene.partitions, PAGE_CACHE)
-            found[scene] = worker.work(
-                target.node.address, topic.name, scene, _share(client, events)
-            )
-            target.drop(topic)
+    def job(worker: Worker, client: str, scene: Scene) -> Figures:
+        topic = target.topic(scene.partitions, PAGE_CACHE)
+        found = worker.work(target.node.address, topic.name, scene, _share(client, events))
+        target.drop(topic)
         return found
 
-    return _rounds(producing, rounds, jobs)
+    return _rounds(producing, rounds, SCENES, job)
 
 
 def consumers(target: Target, events: int, rounds: int) -> Samples:
@@ -129,18 +130,11 @@ def consumers(target: Target, events: int, rounds: int) -> Samples:
         for scene, topic in topics.items():
             writer.work(target.node.address, topic.name, scene, events)
 
-    def jobs(worker: Worker, client: str) -> Mapping[Scene | None, Figures]:
-        return {
-            scene: worker.work(
-                target.node.address,
-                topic.name,
-                scene.partitions,
-                scene.events(_share(client, events)),
-            )
-            for scene, topic in topics.items()
-        }
+    def job(worker: Worker, client: str, scene: Scene) -> Figures:
+        count = scene.events(_share(client, events))
+        return worker.work(target.node.address, topics[scene].name, scene.partitions, count)
 
-    samples = _rounds(consuming, rounds, jobs)
+    samples = _rounds(consuming, rounds, SCENES, job)
     for topic in topics.values():
         target.drop(topic)
     return samples
@@ -149,16 +143,16 @@ def consumers(target: Target, events: int, rounds: int) -> Samples:
 def latencies(target: Target, events: int, rounds: int) -> Samples:
     """Milliseconds from a producer to a consumer of the same client."""
 
-    def jobs(worker: Worker, _client: str) -> Mapping[Scene | None, Figures]:
+    def job(worker: Worker, _client: str, _scene: None) -> Figures:
         found: dict[str, float] = {}
         for name, (every_s, at_once) in (("alone", latency.ALONE), ("many", latency.MANY)):
             topic, count = target.topic(1, PAGE_CACHE), events * at_once + 1
             seen = worker.work(target.node.address, topic.name, count, every_s, at_once)
             found |= {f"{name} {part}": took for part, took in seen.items()}
             target.drop(topic)
-        return {None: found}
+        return found
 
-    return _rounds(latency, rounds, jobs)
+    return _rounds(latency, rounds, [None], job)
 
 
 def memories(target: Target, events: int, _rounds: int) -> Samples:

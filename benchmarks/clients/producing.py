@@ -6,15 +6,16 @@ Each sends a first event before the clock runs: by then it is connected and has 
 from __future__ import annotations
 
 import asyncio
+import gc
 import inspect
 from array import array
 from collections.abc import Callable
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Any
 
 from benchmarks.clients.scenes import BATCH_BYTES, LINGER_MS, Load, Meter, Scene, load, run, serve
 
-SOME = 100
+SOME = 500
 """Events between two looks at the loop, where the program has to look."""
 FIRST = b"first"
 WAIT_S = 60
@@ -33,18 +34,21 @@ def settings(load: Load) -> dict[str, object]:
 async def barnabas_send(load: Load, meter: Meter) -> None:
     """`send` for each, all futures outstanding."""
     from barnabas import Producer
+    from barnabas.client.errors import BufferFull
 
-    topic, keys, headers = load.topic, load.keys, load.headers
+    topic, events = load.topic, load.events()
     async with Producer(settings(load)) as producer:
         await producer.send(topic, FIRST)
         with meter.running():
             futures = []
-            for number, value in enumerate(load.values):
-                if number % SOME == 0:
-                    await producer.room()
-                    await asyncio.sleep(0)
-                key = None if keys is None else keys[number]
-                futures.append(producer.send(topic, value, key=key, headers=headers[number]))
+            for _ in range(0, len(load.values), SOME):
+                for value, key, headers in islice(events, SOME):
+                    try:
+                        futures.append(producer.send(topic, value, key=key, headers=headers))
+                    except BufferFull:
+                        await producer.room()
+                        futures.append(producer.send(topic, value, key=key, headers=headers))
+                await asyncio.sleep(0)
             await producer.flush()
         assert all(future.exception() is None for future in futures)
 
@@ -101,17 +105,16 @@ def confluent(load: Load, meter: Meter) -> None:
             "compression.type": load.scene.codec,
         }
     )
-    topic, keys, headers = load.topic, load.keys, load.headers
+    topic = load.topic
     produce = producer.produce
     produce(topic, FIRST)
     assert producer.flush(WAIT_S) == 0
     with meter.running():
-        for number, value in enumerate(load.values):
-            key, some = None if keys is None else keys[number], headers[number]
+        for value, key, headers in load.events():
             while True:
                 try:
-                    if some:
-                        produce(topic, value, key, headers=list(some))
+                    if headers:
+                        produce(topic, value, key, headers=list(headers))
                     else:
                         produce(topic, value, key)
                     break
@@ -132,13 +135,12 @@ async def aiokafka(load: Load, meter: Meter) -> None:
         compression_type=None if load.scene.codec == "none" else load.scene.codec,
     )
     await producer.start()
-    topic, keys, headers = load.topic, load.keys, load.headers
+    topic = load.topic
     await producer.send_and_wait(topic, FIRST)
     with meter.running():
         futures = []
-        for number, value in enumerate(load.values):
-            key = None if keys is None else keys[number]
-            some = list(headers[number]) or None
+        for value, key, headers in load.events():
+            some = list(headers) if headers else None
             futures.append(await producer.send(topic, value, key, headers=some))
         await producer.flush()
     await producer.stop()
@@ -156,12 +158,11 @@ def kafka_python(load: Load, meter: Meter) -> None:
         batch_size=BATCH_BYTES,
         compression_type=None if load.scene.codec == "none" else load.scene.codec,
     )
-    topic, keys, headers = load.topic, load.keys, load.headers
+    topic = load.topic
     producer.send(topic, FIRST).get(WAIT_S)
     with meter.running():
-        for number, value in enumerate(load.values):
-            key = None if keys is None else keys[number]
-            producer.send(topic, value, key, list(headers[number]))
+        for value, key, headers in load.events():
+            producer.send(topic, value, key, list(headers))
         producer.flush()
     producer.close()
 
@@ -180,10 +181,13 @@ def measure(client: str, job: tuple[str, str, list[Any], int]) -> dict[str, floa
     """Send so many events to a topic."""
     address, topic, scene, count = job
     some = load(address, topic, Scene(*scene), count)
+    gc.freeze()  # to look through these lists again and again would be no client's doing
     meter, send = Meter(len(some.values)), CLIENTS[client]
     work = send(some, meter)
     if inspect.iscoroutine(work):
         run(work)
+    gc.unfreeze()
+    gc.collect()
     return meter.figures
 
 

@@ -8,11 +8,11 @@ import json
 import random
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from importlib.util import find_spec
-from itertools import product
+from itertools import product, repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -63,6 +63,11 @@ class Load(NamedTuple):
     values: list[bytes]
     keys: list[bytes] | None
     headers: list[Headers]
+
+    def events(self) -> Iterator[tuple[bytes, bytes | None, Headers]]:
+        """Value, key and headers of each, at the least cost that Python has for that."""
+        keys: Iterable[bytes | None] = repeat(None) if self.keys is None else self.keys
+        return zip(self.values, keys, self.headers, strict=False)
 
 
 def load(address: str, topic: str, scene: Scene, count: int) -> Load:
