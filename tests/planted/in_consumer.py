@@ -20,6 +20,14 @@ BUGS = (
         (LEASES + "test_what_is_committed_is_not_committed_again_and_never_goes_back",),
     ),
     Bug(
+        "a commit passes another thread's events",
+        "Threads share a consumer; one asks for more, and what the others work on is committed.",
+        "client/consumer/leases.py",
+        "offset, progress = min(offset, held), None",
+        "progress = None",
+        (LEASES + "test_no_commit_passes_what_a_thread_holds",),
+    ),
+    Bug(
         "late commits pass",
         "An application that held an event when its partition went commits over the new owner.",
         "client/consumer/leases.py",

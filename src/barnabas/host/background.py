@@ -13,6 +13,8 @@ from barnabas.host.loop import new_event_loop
 T = TypeVar("T")
 Lock = threading.Lock
 RLock = threading.RLock
+Thread = threading.Thread
+current_thread = threading.current_thread
 
 
 class Latch:

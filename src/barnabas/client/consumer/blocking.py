@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from barnabas.client.consumer.arguments import Configured
 from barnabas.client.consumer.decoding import MustAsk
+from barnabas.client.consumer.holders import Holders
 from barnabas.client.consumer.leases import OffsetAndMetadata
 from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
@@ -26,7 +27,7 @@ from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.lanes import Order
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.processor import Processor
-from barnabas.host.background import Latch, Lock, LoopThread
+from barnabas.host.background import Latch, Lock, LoopThread, Thread, current_thread
 
 T = TypeVar("T")
 G = TypeVar("G")
@@ -43,8 +44,9 @@ class Consumer(Configured[K, V]):
 
     Arguments and rules are those of `barnabas.Consumer`. It connects when it is made. The listener
     is called in a thread of the consumer's. Methods may be called from several threads: each event
-    goes to one of them, and all that were given out before the last call count as processed. In a
-    forked process it is of no use: make a new one there.
+    goes to one of them, and is processed when that same thread asks for more, commits or closes. No
+    commit passes it before, also not when the thread has ended. In a forked process it is of no
+    use: make a new one there.
     """
 
     def _begin(self) -> None:
@@ -55,6 +57,13 @@ class Consumer(Configured[K, V]):
         self._processor: Processor | None = None
         running = Running(self._setup, self._heard, self._tell)
         self._executor = running.ports.executor
+        self._holders = Holders(
+            lambda: running.soon(running.engine.moved),
+            commits=self._setup.config.group_id is not None,
+        )
+        running.hand.before_giving = self._holders.hold
+        self._looping: Thread | None = None
+        """The thread of `for event in consumer`, if that was the last way to ask."""
         self._running: Running | None = running
         if self._subscription:
             try:
@@ -66,8 +75,8 @@ class Consumer(Configured[K, V]):
     # -- life --
 
     def close(self, *, finished: bool = True) -> None:
-        """Commit what is processed (`finished`: all that was handed out), leave the group (static
-        members stay), disconnect. Harmless twice."""
+        """Commit what is processed (`finished`: all that was handed to this thread), leave the group
+        (static members stay), disconnect. Harmless twice."""
         running = self._running
         if running is None or self._closing or running.inherited:
             return
@@ -76,7 +85,9 @@ class Consumer(Configured[K, V]):
             asyncio.run_coroutine_threadsafe(processor.stopped(), processor.loop).result()
         self._closing = True  # the listener may still commit
         try:
-            running.thread.call(running.close(finished=finished))
+            if finished:
+                self._holders.release()
+            running.thread.call(running.close(finished=finished and not self._another_loops()))
         finally:
             self._running = None
             running.thread.stop()
@@ -96,6 +107,9 @@ class Consumer(Configured[K, V]):
     def _alive(self) -> bool:
         running = self._running
         return running is not None and not self._closing and running.ours() is running
+
+    def _another_loops(self) -> bool:
+        return self._looping not in (None, current_thread())
 
     def _core(self) -> Running:
         if self._running is None:
@@ -126,6 +140,8 @@ class Consumer(Configured[K, V]):
             running = self._core()
             if not self._next(lambda each: each.hand.has_next(), SLICE_MS):
                 continue
+            self._holders.release()  # what was passed over; a loop says itself how far it is
+            self._looping = current_thread()
             try:
                 for event in running.hand.one_by_one():
                     yield event
@@ -138,8 +154,8 @@ class Consumer(Configured[K, V]):
         self, max_records: int | None = None, *, timeout_ms: int = 1_000
     ) -> list[Event[K, V]]:
         """What is there, up to `max_records` (max.poll.records); waits up to `timeout_ms` for the
-        first. The events of the last call count as processed. Raises `KafkaError`, `ClientError`.
-        """
+        first. The events of this thread's last call count as processed. Raises `KafkaError`,
+        `ClientError`."""
         limit = self._setup.config.max_poll_records if max_records is None else max_records
         return self._next(lambda running: running.hand.take(limit), timeout_ms) or []
 
@@ -162,6 +178,8 @@ class Consumer(Configured[K, V]):
         running = self._core()
         with self._lock:
             running.hand.finish()
+            self._holders.release()
+            self._looping = None
         clock = running.ports.clock
         deadline = clock.monotonic_ms() + timeout_ms
         while True:
@@ -173,9 +191,7 @@ class Consumer(Configured[K, V]):
                     if self._latch.is_set:  # else others wait for it, too
                         self._latch = Latch()
                     latch = self._latch
-                    found = take(running)
-                    if not found:
-                        running.hand.idle()
+                    found = self._take(take, running)
             except MustAsk as must:
                 must.ask()
                 continue
@@ -187,6 +203,18 @@ class Consumer(Configured[K, V]):
             # Whatever came before the latch was there is in `ready`.
             if not running.engine.ready and not running.engine.errors:
                 latch.wait(left / 1000)
+
+    def _take(self, take: Callable[[Running], G], running: Running) -> G:
+        """Who gets nothing holds nothing: neither what was passed over nor what was taken back."""
+        try:
+            found = take(running)
+        except Exception:
+            self._holders.release()
+            raise
+        if not found:
+            self._holders.release()
+            running.hand.idle()
+        return found
 
     # -- side by side --
 
@@ -207,6 +235,8 @@ class Consumer(Configured[K, V]):
             raise RuntimeError("process() runs already")
         plan = Plan(handler, concurrency, order, processes, retry, dead_letter, max_in_flight)
         running = self._core()
+        self._holders.release()
+        self._looping = None
 
         async def begin() -> Processor:
             return Processor(running, self._setup, plan)
@@ -279,8 +309,8 @@ class Consumer(Configured[K, V]):
     # -- offsets --
 
     def commit(self, offsets: Offsets | None = None) -> None:
-        """Commit `offsets`, or all that was handed out, the event at hand included; while `process`
-        runs: all that is done.
+        """Commit `offsets`, or all that was handed out, the event at hand included, up to the first
+        event in another thread's hands; while `process` runs: all that is done.
 
         Raises `CommitRefused` for partitions that are somebody else's by now, `KafkaError`.
         """
@@ -288,7 +318,13 @@ class Consumer(Configured[K, V]):
         if offsets is None and processor is not None:
             asyncio.run_coroutine_threadsafe(processor.commit(), processor.loop).result()
             return
-        self._call(self._core().commit(offsets))
+        running = self._core()
+        if offsets is None:
+            self._holders.release()
+            if self._another_loops():
+                self._call(running.engine.commits.commit_processed(None))
+                return
+        self._call(running.commit(offsets))
 
     def committed(self, *partitions: TopicPartition) -> dict[TopicPartition, OffsetAndMetadata]:
         """What the group has committed for these; absent where it has nothing."""
@@ -319,4 +355,6 @@ class Consumer(Configured[K, V]):
         Raises `KafkaError` when the consumer is out of its group, or something that it gave you is
         somebody else's by now: abort the transaction.
         """
-        return self._core().group_member()
+        member = self._core().group_member()
+        self._holders.check_owned()
+        return member

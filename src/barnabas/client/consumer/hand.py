@@ -49,6 +49,8 @@ class Hand:
         self._told_bytes = 0
         self._piece: Piece | None = None
         self._touched: list[Lease] = []
+        self.before_giving: Callable[[Lease], None] | None = None
+        """For a face that has to know who gets what; `one_by_one` does not tell."""
 
     def finish(self) -> None:
         """The application is done with all that it was given."""
@@ -71,6 +73,8 @@ class Hand:
 
     def _give(self, lease: Lease, token: object, end: int) -> bool:
         """Hand out up to `end`; False when the lease is over."""
+        if self.before_giving is not None:
+            self.before_giving(lease)
         if not lease.give(token, end):
             return False
         self._touched.append(lease)

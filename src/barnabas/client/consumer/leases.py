@@ -42,7 +42,9 @@ class Lease:
     """One partition. Offsets are those of the next record."""
 
     __slots__ = (
+        "_holds",
         "_lock",
+        "abandoned",
         "committed",
         "gone",
         "handed",
@@ -66,6 +68,10 @@ class Lease:
         """Behind what the application was given."""
         self.processed = UNKNOWN
         """Behind what it is done with."""
+        self._holds: dict[object, int] = {}
+        """Where threads share a consumer: the first offset in the hands of each."""
+        self.abandoned: int | None = None
+        """The first offset that was in the hands of a thread when it ended."""
         self.progress: OffsetAndMetadata | None = None
         """What to commit, where records are worked on side by side (`processing`)."""
         self.committed = UNKNOWN
@@ -77,7 +83,7 @@ class Lease:
     @property
     def busy(self) -> bool:
         """Whether the application has something of it in its hands."""
-        return self.handed != self.processed
+        return self.handed != self.processed or bool(self._holds)
 
     # -- the core --
 
@@ -151,12 +157,32 @@ class Lease:
             if self.handed == reached:
                 self.progress, self.processed = progress, progress.offset
 
+    def hold(self, holder: object) -> None:
+        """No commit passes what is handed out next until `holder` releases it; nor after a seek."""
+        with self._lock:
+            self._holds[holder] = min(self.handed, self._holds.get(holder, self.handed))
+
+    def release(self, holder: object, *, done: bool) -> None:
+        """`holder` has nothing any more. What it is not `done` with, no commit ever passes."""
+        with self._lock:
+            first = self._holds.pop(holder, None)
+            if not done and first is not None:
+                self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
+
     # -- commits --
+
+    def _first_held(self) -> int | None:
+        with self._lock:
+            firsts = [*self._holds.values(), self.abandoned]
+        return min((first for first in firsts if first is not None), default=None)
 
     def to_commit(self, *, processed_only: bool) -> OffsetAndMetadata | None:
         """What is new since the last commit."""
         offset = self.processed if processed_only else self.handed
         progress = self.progress
+        held = self._first_held()  # last: a hold is there before the offset moves
+        if held is not None:
+            offset, progress = min(offset, held), None
         if progress is not None and progress.offset >= offset:
             stale = progress == self.saved or progress.offset < self.committed
             return None if stale else progress

@@ -109,3 +109,19 @@ def test_a_partition_that_comes_back_is_another_lease() -> None:
     assert new.token is not None
     old.processed = 99  # what was in hand then says nothing about now
     assert offsets(leases.to_commit(processed_only=True)) == {B: 7}
+
+
+def test_no_commit_passes_what_a_thread_holds() -> None:
+    (lease,) = Leases().begin([("t", 0)])
+    lease.move(0)
+    for holder, end in (("quick", 2), ("slow", 4), ("dying", 6), ("quick", 8)):
+        lease.release(holder, done=True)
+        lease.hold(holder)
+        assert lease.give(lease.token, end)
+    lease.finish()
+    for holder, done, offset in (("quick", True, 2), ("dying", False, 2), ("slow", True, 4)):
+        assert lease.busy
+        lease.release(holder, done=done)
+        for processed_only in (True, False):
+            assert lease.to_commit(processed_only=processed_only) == OffsetAndMetadata(offset)
+    assert not lease.busy
