@@ -6,6 +6,7 @@ import itertools
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from types import TracebackType
 
 import pytest
@@ -26,7 +27,7 @@ from barnabas.testing.checkers.events import (
 from tests.in_turn import one_of
 from tests.interop.clients.member import now
 from tests.interop.conftest import WAIT_SECONDS
-from tests.interop.kafka import Node, target_class
+from tests.interop.kafka import KafkaProcess, Node, target_class
 from tests.interop.members import HEARTBEAT_MS, QUICK_GROUPS, SESSION_MS, Member, keep_history
 from tests.interop.programs import NAMED, Program
 
@@ -227,6 +228,19 @@ def durable(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 @pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", one_of(LOOPED, lambda name: name.startswith("barnabas")))
 def test_the_output_is_exactly_that_of_the_input(durable: Node, name: str, kills: int) -> None:
+    run_under_kills(durable, name, kills)
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("java")
+@pytest.mark.parametrize("name", ["barnabas", "barnabas-sync"])
+def test_our_loops_are_exact_on_apache_kafka(tmp_path: Path, name: str) -> None:
+    with KafkaProcess(tmp_path, QUICK_GROUPS) as kafka:
+        run_under_kills(kafka, name, 3)
+
+
+def run_under_kills(durable: Node, name: str, kills: int) -> None:
+    """Loops of one client; the node is killed so many times, and now and then a loop with it."""
     with Pipeline(durable, NAMED[name]) as pipeline:
         pipeline.keep_running()
         for number in range(kills):
