@@ -126,11 +126,9 @@ def free_port() -> int:
 @pytest.fixture(scope="session")
 def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApacheKafka]:
     """One real Kafka for all tests of our client that this process runs."""
-    from tests.interop.conftest import home_of_kafka
-    from tests.served import FAST, ApacheKafka
+    from tests.served import kafka_alone
 
-    home_of_kafka()
-    kafka = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), FAST)
+    kafka = kafka_alone(tmp_path_factory.mktemp("apache-kafka"))
     with kafka:
         yield kafka
 

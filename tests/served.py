@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Protocol
+
+import pytest
 
 from barnabas.admin import NewTopic
 from barnabas.sync import Admin
+from tests.interop.conftest import home_of_kafka
 from tests.interop.kafka import KafkaProcess
 
 FAST: Mapping[str, str] = {
@@ -57,3 +61,13 @@ class ApacheKafka(KafkaProcess):
         """Stop it, and start it on the same data and the same port."""
         self.stop()
         self.start()
+
+
+ALONE = ["barnabas", pytest.param("kafka", marks=[pytest.mark.interop, pytest.mark.soak])]
+"""For tests that need a node to themselves: a real Kafka takes long to start, so `make soak` has it."""
+
+
+def kafka_alone(directory: Path) -> ApacheKafka:
+    """A real Kafka that is not started yet; skips the test where there is none."""
+    home_of_kafka()
+    return ApacheKafka(directory, FAST)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 import pytest
 
@@ -11,30 +12,38 @@ from barnabas.cli.exits import Exit
 from barnabas.client.consumer.records import Event
 from barnabas.sync import Consumer as BlockingConsumer
 from barnabas.sync import Producer
-from barnabas.testing import Broker
 from tests.e2e.node import Shell
+from tests.served import Served
 
 
 @pytest.fixture
-def sh(kafka: Broker) -> Shell:
+def sh(node: Served) -> Shell:
     """Commands against the broker of the run."""
-    return Shell(kafka.bootstrap_servers)
+    return Shell(node.bootstrap_servers)
 
 
 @pytest.fixture
-def dlq(kafka: Broker, kafka_topic: str) -> str:
+def topic(node: Served, request: pytest.FixtureRequest) -> str:
+    """A topic of the test's own, with one partition."""
+    name = re.sub(r"[^\w.-]", "-", request.node.name)[-90:]
+    node.create_topic(name)
+    return name
+
+
+@pytest.fixture
+def dlq(node: Served, topic: str) -> str:
     """A topic with six dead letters: offset, key and value are 0 to 5; odd ones are LookupErrors."""
-    kafka.create_topic(kafka_topic + ".dlq", 1)
-    with Producer(bootstrap_servers=kafka.bootstrap_servers) as producer:
+    node.create_topic(topic + ".dlq", 1)
+    with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         for number in range(6):
             text = b"%d" % number
-            producer.send(kafka_topic, text, key=text, partition=0, headers=[("trace", text)])
+            producer.send(topic, text, key=text, partition=0, headers=[("trace", text)])
 
     async def main() -> None:
         async with Consumer(
-            kafka_topic,
-            group_id=kafka_topic,
-            bootstrap_servers=kafka.bootstrap_servers,
+            topic,
+            group_id=topic,
+            bootstrap_servers=node.bootstrap_servers,
             auto_offset_reset="earliest",
         ) as consumer:
 
@@ -44,18 +53,18 @@ def dlq(kafka: Broker, kafka_topic: str) -> str:
                 raise (LookupError if event.offset % 2 else ValueError)(f"no {event.offset}")
 
             await consumer.process(
-                fail, concurrency=1, retry=Retry(attempts=1), dead_letter=kafka_topic + ".dlq"
+                fail, concurrency=1, retry=Retry(attempts=1), dead_letter=topic + ".dlq"
             )
 
     asyncio.run(main())
-    return kafka_topic + ".dlq"
+    return topic + ".dlq"
 
 
-def sent_back(kafka: Broker, topic: str, count: int) -> list[Event]:
+def sent_back(node: Served, topic: str, count: int) -> list[Event]:
     """What came to the topic behind the first six."""
     found: list[Event] = []
     with BlockingConsumer(
-        bootstrap_servers=kafka.bootstrap_servers, auto_offset_reset="earliest"
+        bootstrap_servers=node.bootstrap_servers, auto_offset_reset="earliest"
     ) as consumer:
         consumer.assign([(topic, 0)])
         while len(found) < 6 + count:
@@ -63,12 +72,12 @@ def sent_back(kafka: Broker, topic: str, count: int) -> list[Event]:
     return found[6:]
 
 
-def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, kafka_topic: str) -> None:
+def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, topic: str) -> None:
     assert {"topic": dlq, "records": 6} in sh.json("dlq", "list")
     assert dlq in sh("dlq", "list").decode()
     letters = sh.json("dlq", "list", dlq, "--filter", "exception=LookupError", "--max", "2")
     assert [each["offset"] for each in letters] == [1, 3]
-    assert letters[0]["reason"]["topic"] == kafka_topic
+    assert letters[0]["reason"]["topic"] == topic
     assert letters[0]["reason"]["message"] == "no 1"
     counts = sh.json("dlq", "list", dlq, "--by-reason")
     assert {each["exception"]: each["count"] for each in counts} == {
@@ -77,7 +86,7 @@ def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, kafka_topic: 
     }
     lines = sh("dlq", "list", dlq).decode().splitlines()
     assert len(lines) == 7
-    assert f"{kafka_topic}-0 at 5" in lines[6]
+    assert f"{topic}-0 at 5" in lines[6]
     assert "LookupError" in sh("dlq", "list", dlq, "--by-reason").decode()
     shown = sh("dlq", "show", dlq, "0:2").decode()
     assert "ValueError: no 2" in shown
@@ -90,23 +99,23 @@ def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, kafka_topic: 
 
 
 def test_what_would_be_sent_back_is_told_first(
-    kafka: Broker, sh: Shell, dlq: str, kafka_topic: str
+    node: Served, sh: Shell, dlq: str, topic: str
 ) -> None:
     told = sh.json("dlq", "redrive", dlq, "--filter", "exception=ValueError")
     assert (told["executed"], told["sent"]) == (False, 0)
     assert [(each["offset"], each["to"]) for each in told["records"]] == [
-        (offset, kafka_topic) for offset in (0, 2, 4)
+        (offset, topic) for offset in (0, 2, 4)
     ]
-    assert kafka_topic in sh("dlq", "redrive", dlq).decode()
+    assert topic in sh("dlq", "redrive", dlq).decode()
     assert len(sh.json("dlq", "list", dlq)) == 6
-    with BlockingConsumer(bootstrap_servers=kafka.bootstrap_servers) as consumer:
-        assert consumer.end_offsets((kafka_topic, 0)) == {(kafka_topic, 0): 6}
+    with BlockingConsumer(bootstrap_servers=node.bootstrap_servers) as consumer:
+        assert consumer.end_offsets((topic, 0)) == {(topic, 0): 6}
 
 
-def test_letters_go_back_once(kafka: Broker, sh: Shell, dlq: str, kafka_topic: str) -> None:
+def test_letters_go_back_once(node: Served, sh: Shell, dlq: str, topic: str) -> None:
     done = sh.json("dlq", "redrive", dlq, "-f", "offset~[134]", "--rate", "1000", "--execute")
     assert done["sent"] == 3
-    back = sent_back(kafka, kafka_topic, 3)
+    back = sent_back(node, topic, 3)
     assert [(each.key, each.value) for each in back] == [
         (b"1", b"1"),
         (b"3", b"3"),
@@ -123,24 +132,22 @@ def test_letters_go_back_once(kafka: Broker, sh: Shell, dlq: str, kafka_topic: s
 
 
 def test_letters_are_edited_and_sent_elsewhere(
-    kafka: Broker, sh: Shell, dlq: str, kafka_topic: str
+    node: Served, sh: Shell, dlq: str, topic: str
 ) -> None:
     filters = ("-f", "offset=1")
     edited = sh.json("dlq", "redrive", dlq, *filters, "--edit-with", "sed s/1/one/", "--execute")
     assert (edited["sent"], edited["edited"]) == (1, 1)
-    assert [each.value for each in sent_back(kafka, kafka_topic, 1)] == [b"one"]
+    assert [each.value for each in sent_back(node, topic, 1)] == [b"one"]
     code, text = sh.fail("dlq", "redrive", dlq, "--edit-with", "exit 3", "--execute")
     assert (code, "ended with 3" in text) == (Exit.FAILED, True)
     assert len(sh.json("dlq", "list", dlq)) == 5
     assert sh.fail("dlq", "redrive", dlq, "--edit", "--edit-with", "cat")[0] == Exit.USAGE
-    assert sh.json("dlq", "redrive", dlq, "--to", kafka_topic, "-n", "2", "--execute")["sent"] == 2
+    assert sh.json("dlq", "redrive", dlq, "--to", topic, "-n", "2", "--execute")["sent"] == 2
 
 
-def test_letters_that_do_not_tell_where_they_came_from(
-    kafka: Broker, sh: Shell, kafka_topic: str
-) -> None:
-    with Producer(bootstrap_servers=kafka.bootstrap_servers) as producer:
-        producer.send(kafka_topic, b"x").result()
-    code, text = sh.fail("dlq", "redrive", kafka_topic, "--execute")
+def test_letters_that_do_not_tell_where_they_came_from(node: Served, sh: Shell, topic: str) -> None:
+    with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
+        producer.send(topic, b"x").result()
+    code, text = sh.fail("dlq", "redrive", topic, "--execute")
     assert (code, "--to" in text) == (Exit.FAILED, True)
-    assert sh.json("dlq", "show", kafka_topic, "0:0")["reason"]["topic"] is None
+    assert sh.json("dlq", "show", topic, "0:0")["reason"]["topic"] is None

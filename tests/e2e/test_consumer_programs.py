@@ -5,12 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 import textwrap
-from collections.abc import Iterator
-
-import pytest
 
 from barnabas.sync import Producer
-from barnabas.testing import Broker
+from tests.served import Served
 
 PROGRAM = """
 import os, signal, sys, threading
@@ -25,13 +22,7 @@ options = dict(
 """
 
 
-@pytest.fixture(scope="module")
-def node() -> Iterator[Broker]:
-    with Broker() as broker:
-        yield broker
-
-
-def run(node: Broker, topic: str, body: str, records: int = 10) -> list[str]:
+def run(node: Served, topic: str, body: str, records: int = 10) -> list[str]:
     """The lines that a program printed which reads `topic`, with so many records in it."""
     node.create_topic(topic)
     with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
@@ -43,7 +34,7 @@ def run(node: Broker, topic: str, body: str, records: int = 10) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_a_forked_process_gets_nothing_of_its_parents_consumer(node: Broker) -> None:
+def test_a_forked_process_gets_nothing_of_its_parents_consumer(node: Served) -> None:
     body = """
     def refused(call):
         try:
@@ -69,7 +60,7 @@ def test_a_forked_process_gets_nothing_of_its_parents_consumer(node: Broker) -> 
     assert run(node, "forked", body) == ["0", "1 2 3 4 5 6 7 8 9"]
 
 
-def test_ctrl_c_in_a_loop_leaves_the_event_at_hand_to_the_next_consumer(node: Broker) -> None:
+def test_ctrl_c_in_a_loop_leaves_the_event_at_hand_to_the_next_consumer(node: Served) -> None:
     body = """
     def interrupt_when_all_is_committed(consumer):
         # The last one counts once the loop has asked for another: then it waits.
@@ -98,7 +89,7 @@ def test_ctrl_c_in_a_loop_leaves_the_event_at_hand_to_the_next_consumer(node: Br
     assert run(node, "interrupted", body) == ["in the loop", "waiting 5 6 7 8 9"]
 
 
-def test_ctrl_c_beside_handlers_commits_what_they_have_done(node: Broker) -> None:
+def test_ctrl_c_beside_handlers_commits_what_they_have_done(node: Served) -> None:
     body = """
     done = []
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,7 +24,7 @@ from barnabas.serialization import (
     SerializationError,
     String,
 )
-from barnabas.testing import Broker
+from tests.served import Served
 
 
 @dataclass
@@ -38,29 +38,23 @@ class Order:
 ORDERS = [Order(1, ["tea"]), Order(2, []), Order(3, ["cups", "pot"])]
 
 
-@pytest.fixture(scope="module")
-def broker() -> Iterator[Broker]:
-    with Broker() as running:
-        yield running
+def options(node: Served, **more: object) -> dict[str, Any]:
+    return {"bootstrap_servers": node.bootstrap_servers, **more}
 
 
-def options(broker: Broker, **more: object) -> dict[str, Any]:
-    return {"bootstrap_servers": broker.bootstrap_servers, **more}
+def reading(node: Served, group: str) -> dict[str, Any]:
+    return options(node, group_id=group, auto_offset_reset="earliest")
 
 
-def reading(broker: Broker, group: str) -> dict[str, Any]:
-    return options(broker, group_id=group, auto_offset_reset="earliest")
-
-
-def put(broker: Broker, topic: str, *values: bytes | None) -> None:
-    with sync.Producer(**options(broker)) as producer:
+def put(node: Served, topic: str, *values: bytes | None) -> None:
+    with sync.Producer(**options(node)) as producer:
         producer.send_many(topic, values, partition=0, keys=[b"k"] * len(values)).result()
 
 
-def test_asyncio_sends_and_reads_objects(broker: Broker) -> None:
+def test_asyncio_sends_and_reads_objects(node: Served) -> None:
     async def main() -> None:
         async with Producer(
-            key_serializer=String(), value_serializer=Json(Order), **options(broker)
+            key_serializer=String(), value_serializer=Json(Order), **options(node)
         ) as producer:
             await producer.send("orders", ORDERS[0], key="ü", partition=0)
             await producer.send("orders", None, key="ü", partition=0)
@@ -69,7 +63,7 @@ def test_asyncio_sends_and_reads_objects(broker: Broker) -> None:
             "orders",
             key_deserializer=String(),
             value_deserializer=Json(Order),
-            **reading(broker, "asyncio"),
+            **reading(node, "asyncio"),
         ) as consumer:
             found = []
             async for event in consumer:
@@ -86,14 +80,14 @@ def test_asyncio_sends_and_reads_objects(broker: Broker) -> None:
     asyncio.run(main())
 
 
-def test_threads_send_and_read_objects_with_plain_functions(broker: Broker) -> None:
-    with sync.Producer({"value.serializer": str.encode}, **options(broker)) as plain:
+def test_threads_send_and_read_objects_with_plain_functions(node: Served) -> None:
+    with sync.Producer({"value.serializer": str.encode}, **options(node)) as plain:
         assert plain.send("words", "one").result().offset == 0
         plain.send_columns("words", [b"two"]).result()
-    with sync.Producer(key_serializer=Long(), **options(broker)) as producer:
+    with sync.Producer(key_serializer=Long(), **options(node)) as producer:
         producer.send_many("words", [b"three"], keys=[3]).result()
     with sync.Consumer(
-        "words", value_deserializer=bytes.decode, **reading(broker, "threads")
+        "words", value_deserializer=bytes.decode, **reading(node, "threads")
     ) as consumer:
         found = []
         for event in consumer:
@@ -104,13 +98,13 @@ def test_threads_send_and_read_objects_with_plain_functions(broker: Broker) -> N
 
 
 @pytest.mark.parametrize("loop", [True, False])
-def test_what_cannot_be_serialized_is_not_sent(broker: Broker, loop: bool) -> None:
+def test_what_cannot_be_serialized_is_not_sent(node: Served, loop: bool) -> None:
     topic = f"refused-{loop}"
     message = f"the value of a record for {topic} cannot be serialized: .*no Order"
     if loop:
 
         async def main() -> None:
-            async with Producer(value_serializer=Json(Order), **options(broker)) as producer:
+            async with Producer(value_serializer=Json(Order), **options(node)) as producer:
                 with pytest.raises(SerializationError, match=message):
                     producer.send(topic, "tea")
                 with pytest.raises(SerializationError, match=message):
@@ -119,7 +113,7 @@ def test_what_cannot_be_serialized_is_not_sent(broker: Broker, loop: bool) -> No
 
         asyncio.run(main())
         return
-    with sync.Producer(value_serializer=Json(Order), **options(broker)) as producer:
+    with sync.Producer(value_serializer=Json(Order), **options(node)) as producer:
         with pytest.raises(SerializationError, match=message):
             producer.send(topic, "tea")
         with pytest.raises(SerializationError, match=message):
@@ -127,13 +121,13 @@ def test_what_cannot_be_serialized_is_not_sent(broker: Broker, loop: bool) -> No
         assert producer.send(topic, ORDERS[0]).result().offset == 0
 
 
-def test_a_record_that_cannot_be_read_stays_until_it_is_passed(broker: Broker) -> None:
+def test_a_record_that_cannot_be_read_stays_until_it_is_passed(node: Served) -> None:
     topic = "damaged"
-    put(broker, topic, b"1", b"2", b"x", b"4")
+    put(node, topic, b"1", b"2", b"x", b"4")
 
     async def main() -> None:
         async with Consumer(
-            topic, value_deserializer=json.loads, **reading(broker, "damaged")
+            topic, value_deserializer=json.loads, **reading(node, "damaged")
         ) as consumer:
             events = aiter(consumer)
             assert [(await anext(events)).value for _ in range(2)] == [1, 2]
@@ -161,10 +155,10 @@ def numbers(event: Event[bytes, int]) -> None:
 
 
 @pytest.mark.parametrize("where", ["loop", "threads", "processes"])
-def test_process_buries_what_cannot_be_read_as_it_was(broker: Broker, where: str) -> None:
+def test_process_buries_what_cannot_be_read_as_it_was(node: Served, where: str) -> None:
     topic, letters = f"worked-{where}", f"dead-{where}"
-    put(broker, topic, b"1", b"x", b"3")
-    broker.create_topic(letters)
+    put(node, topic, b"1", b"x", b"3")
+    node.create_topic(letters)
 
     async def main() -> None:
         done = []
@@ -178,8 +172,8 @@ def test_process_buries_what_cannot_be_read_as_it_was(broker: Broker, where: str
             "processes": numbers,
         }
         async with (
-            Consumer(topic, value_deserializer=json.loads, **reading(broker, topic)) as work,
-            Consumer(letters, **reading(broker, letters)) as graves,
+            Consumer(topic, value_deserializer=json.loads, **reading(node, topic)) as work,
+            Consumer(letters, **reading(node, letters)) as graves,
         ):
             running = asyncio.ensure_future(
                 work.process(
@@ -234,13 +228,13 @@ class Asked:
 
 
 def test_whoever_has_to_ask_never_holds_the_loop_and_keeps_the_order(
-    broker: Broker, monkeypatch: pytest.MonkeyPatch
+    node: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(encoding, "MAX_WAITING", 10)
 
     async def main() -> None:
         asked = Asked()
-        async with Producer(value_serializer=asked, **options(broker)) as producer:
+        async with Producer(value_serializer=asked, **options(node)) as producer:
             sent = [producer.send("slow", number, partition=0) for number in range(10)]
             with pytest.raises(BufferFull, match="10 records wait for the schema registry"):
                 producer.send("slow", 10)
@@ -254,9 +248,7 @@ def test_whoever_has_to_ask_never_holds_the_loop_and_keeps_the_order(
 
         asked = Asked()
         threading.Timer(0.01, asked.answer.set).start()
-        async with Consumer(
-            "slow", value_deserializer=asked, **reading(broker, "slow")
-        ) as consumer:
+        async with Consumer("slow", value_deserializer=asked, **reading(node, "slow")) as consumer:
             async for event in consumer:
                 assert event.value == event.offset
                 if event.value == 5:
@@ -268,12 +260,12 @@ def test_whoever_has_to_ask_never_holds_the_loop_and_keeps_the_order(
     asyncio.run(main())
 
 
-def test_nobody_answers_and_flush_and_the_transaction_tell(broker: Broker) -> None:
+def test_nobody_answers_and_flush_and_the_transaction_tell(node: Served) -> None:
     async def main() -> None:
         asked = Asked()
         asked.error = OSError("no registry")
         asked.answer.set()
-        async with Producer(value_serializer=asked, **options(broker)) as producer:
+        async with Producer(value_serializer=asked, **options(node)) as producer:
             sent = [producer.send("unheard", number) for number in range(3)]
             with pytest.raises(SerializationError, match="no registry"):
                 await sent[0]
@@ -281,7 +273,7 @@ def test_nobody_answers_and_flush_and_the_transaction_tell(broker: Broker) -> No
                 await producer.flush()
             assert asked.asked == 1
         async with Producer(
-            value_serializer=asked, transactional_id="asked", **options(broker)
+            value_serializer=asked, transactional_id="asked", **options(node)
         ) as producer:
             await producer.init_transactions()
             with pytest.raises(SerializationError, match="no registry"):

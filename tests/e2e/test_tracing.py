@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
@@ -21,14 +20,7 @@ import barnabas
 from barnabas import sync
 from barnabas.client.consumer.records import Event
 from barnabas.client.errors import DeliveryFailed
-from barnabas.testing import Broker
-from barnabas.wire.errors import ErrorCode
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[Broker]:
-    with Broker() as broker:
-        yield broker
+from tests.served import Served
 
 
 def listen(monkeypatch: pytest.MonkeyPatch, **options: Any) -> InMemorySpanExporter:
@@ -66,7 +58,7 @@ def linked(span: ReadableSpan) -> list[bytes]:
     return [written(link.context) for link in span.links]
 
 
-def read(node: Broker, topic: str, count: int) -> list[Event]:
+def read(node: Served, topic: str, count: int) -> list[Event]:
     with sync.Consumer(
         bootstrap_servers=node.bootstrap_servers, auto_offset_reset="earliest"
     ) as consumer:
@@ -76,7 +68,7 @@ def read(node: Broker, topic: str, count: int) -> list[Event]:
 
 @pytest.mark.parametrize("blocking", [False, True])
 def test_a_record_carries_the_span_in_which_it_was_sent(
-    node: Broker, spans: InMemorySpanExporter, blocking: bool
+    node: Served, spans: InMemorySpanExporter, blocking: bool
 ) -> None:
     topic = f"sent-{blocking}"
     node.create_topic(topic)
@@ -112,7 +104,7 @@ def test_a_record_carries_the_span_in_which_it_was_sent(
 
 @pytest.mark.parametrize("blocking", [False, True])
 def test_the_records_of_one_call_share_a_span(
-    node: Broker, spans: InMemorySpanExporter, blocking: bool
+    node: Served, spans: InMemorySpanExporter, blocking: bool
 ) -> None:
     topic = f"many-{blocking}"
     node.create_topic(topic)
@@ -141,10 +133,9 @@ def test_the_records_of_one_call_share_a_span(
 
 
 def test_what_was_not_sent_ends_as_an_error_that_others_still_hear_of(
-    node: Broker, spans: InMemorySpanExporter
+    node: Served, spans: InMemorySpanExporter
 ) -> None:
-    node.create_topic("refused")
-    node.faults.fail("Produce", ErrorCode.INVALID_RECORD)
+    node.create_topic("refused", configs={"cleanup.policy": "compact"})  # it wants keys
     options = {"bootstrap_servers": node.bootstrap_servers}
     with pytest.raises(DeliveryFailed), sync.Producer(**options) as producer:
         producer.send("refused", b"x")
@@ -155,7 +146,7 @@ def test_what_was_not_sent_ends_as_an_error_that_others_still_hear_of(
 
 @pytest.mark.parametrize("coroutine", [False, True])
 def test_a_handlers_span_is_linked_to_the_senders(
-    node: Broker, spans: InMemorySpanExporter, coroutine: bool
+    node: Served, spans: InMemorySpanExporter, coroutine: bool
 ) -> None:
     topic = f"processed-{coroutine}"
     node.create_topic(topic)
@@ -187,7 +178,7 @@ def test_a_handlers_span_is_linked_to_the_senders(
 
 
 def test_others_hear_that_a_trace_is_not_sampled(
-    node: Broker, monkeypatch: pytest.MonkeyPatch
+    node: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     exporter = listen(monkeypatch, sampler=ALWAYS_OFF)
     node.create_topic("unsampled")
@@ -203,7 +194,7 @@ def test_others_hear_that_a_trace_is_not_sampled(
 
 
 def test_a_record_keeps_the_context_in_which_it_was_created(
-    node: Broker, spans: InMemorySpanExporter
+    node: Served, spans: InMemorySpanExporter
 ) -> None:
     """As one does that is passed on from topic to topic."""
     node.create_topic("passed-on")
@@ -215,13 +206,13 @@ def test_a_record_keeps_the_context_in_which_it_was_created(
     assert [linked(span) for span in spans.get_finished_spans()] == [[created[1]]] * 2
 
 
-def test_without_a_listener_the_methods_are_as_they_were(node: Broker) -> None:
+def test_without_a_listener_the_methods_are_as_they_were(node: Served) -> None:
     """OpenTelemetry is imported here, and nobody has set it up."""
     with sync.Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         assert "send" not in vars(producer)
 
 
-def test_nothing_is_imported_for_a_program_without_opentelemetry(node: Broker) -> None:
+def test_nothing_is_imported_for_a_program_without_opentelemetry(node: Served) -> None:
     program = f"""
 import sys
 from barnabas.sync import Producer

@@ -7,9 +7,14 @@ import re
 import shlex
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
+from barnabas.sync import Consumer
 from tests.e2e.node import BARNABAS, Node
+from tests.served import ALONE, kafka_alone
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "tutorial.md"
 BLOCK = re.compile(r"^```(python|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -45,20 +50,33 @@ def type_in(line: str, address: str, folder: Path) -> str:
     return done.stdout
 
 
-def test_the_tutorial_prints_what_it_shows(tmp_path: Path) -> None:
+@pytest.fixture(params=ALONE)
+def address(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
+    """Of a node that has nothing yet."""
+    if request.param == "kafka":
+        with kafka_alone(tmp_path / "kafka") as kafka:
+            # Kafka makes its topic of offsets for the first who asks, and that one logs its wait.
+            with Consumer(bootstrap_servers=kafka.address, group_id="billing") as first:
+                first.committed(("orders", 0))
+            yield kafka.address
+        return
+    node = Node(tmp_path / "data", "--override", "group.initial.rebalance.delay.ms=0")
+    yield node.address
+    assert node.stop() == 0
+
+
+def test_the_tutorial_prints_what_it_shows(tmp_path: Path, address: str) -> None:
     folder = tmp_path / "shop"
     folder.mkdir()
-    node = Node(tmp_path / "data", "--override", "group.initial.rebalance.delay.ms=0")
     commands = 0
     for kind, text in BLOCK.findall(PAGE.read_text("utf-8")):
         if kind == "python":
             (name,) = re.findall(r"\A# (\w+\.py)$", text, re.MULTILINE)
-            program = text.replace("localhost:9092", node.address)
+            program = text.replace("localhost:9092", address)
             (folder / name).write_text(program.replace("timeout_ms=10_000", "timeout_ms=5_000"))
             continue
         for command in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
             line, _, shown = command.partition("\n")
-            assert in_any_order(type_in(line, node.address, folder)) == in_any_order(shown), line
+            assert in_any_order(type_in(line, address, folder)) == in_any_order(shown), line
             commands += 1
     assert commands == 10
-    assert node.stop() == 0

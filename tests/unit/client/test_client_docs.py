@@ -16,6 +16,7 @@ from barnabas.client.producer.settings import CLIENT, PRODUCER
 from barnabas.testing import Broker
 from tests.proto_samples import classes
 from tests.registry import Registry
+from tests.served import ALONE, Served, kafka_alone
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "python-client.md"
 TEXT = PAGE.read_text(encoding="utf-8")
@@ -25,9 +26,14 @@ ADMIN_EXAMPLES = PYTHON.findall(PAGE.with_name("admin.md").read_text(encoding="u
 FORMAT_EXAMPLES = PYTHON.findall(PAGE.with_name("serialization.md").read_text(encoding="utf-8"))
 
 
-@pytest.fixture(scope="module")
-def broker() -> Iterator[Broker]:
-    with Broker() as running:
+@pytest.fixture(scope="module", params=ALONE)
+def broker(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Served]:
+    """Of their own: the examples choose the names of their topics."""
+    ours = request.param == "barnabas"
+    running = Broker() if ours else kafka_alone(tmp_path_factory.mktemp("examples"))
+    with running:
         running.create_topic("words")  # an example commits offsets of it
         yield running
 
@@ -40,7 +46,7 @@ def registry() -> Iterator[Registry]:
 
 @pytest.mark.parametrize("code", [*EXAMPLES, *ADMIN_EXAMPLES, *FORMAT_EXAMPLES])
 def test_an_example_runs(
-    broker: Broker, registry: Registry, monkeypatch: pytest.MonkeyPatch, code: str
+    broker: Served, registry: Registry, monkeypatch: pytest.MonkeyPatch, code: str
 ) -> None:
     protoc = SimpleNamespace(Order=classes()["Order"])
     monkeypatch.setitem(sys.modules, "order_pb2", protoc)

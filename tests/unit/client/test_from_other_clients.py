@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from barnabas.testing import Broker
+from tests.served import Served
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "from-other-clients.md"
 SECTIONS = re.findall(
@@ -38,18 +39,28 @@ def calls(table: str) -> list[str]:
     return [code for code in found if re.match(r"(producer|consumer|admin)\.", code)]
 
 
+_numbers = itertools.count()
+Here = Callable[[str], str]
+
+
 @pytest.fixture
-def broker() -> Iterator[Broker]:
-    with Broker() as running:
-        running.create_topic("orders")
-        yield running
+def here(served: Served) -> Here:
+    """Gives code the node's address, and topics and groups of its own: others use the node, too."""
+    own = f"-of-others-{next(_numbers)}"
+    served.create_topic("orders" + own)
+
+    def changed(code: str) -> str:
+        code = re.sub(r'"(orders|parcels|billing)\b', rf'"\1{own}', code)
+        return code.replace("localhost:9092", served.bootstrap_servers)
+
+    return changed
 
 
 @pytest.mark.parametrize(("program", "table"), SECTIONS)
-def test_the_calls_run_without_asyncio(broker: Broker, program: str, table: str) -> None:
+def test_the_calls_run_without_asyncio(here: Here, program: str, table: str) -> None:
     names: dict[str, Any] = {"re": re}
-    exec(program.replace("localhost:9092", broker.bootstrap_servers), names)
-    for call in calls(table):
+    exec(here(program), names)
+    for call in calls(here(table)):
         eval(call, names)
     for name in ("producer", "consumer", "admin"):
         if name in names:
@@ -57,14 +68,13 @@ def test_the_calls_run_without_asyncio(broker: Broker, program: str, table: str)
 
 
 @pytest.mark.parametrize(("program", "table"), SECTIONS)
-def test_the_calls_run_with_asyncio(broker: Broker, program: str, table: str) -> None:
+def test_the_calls_run_with_asyncio(here: Here, program: str, table: str) -> None:
     async def run() -> None:
         names: dict[str, Any] = {"re": re}
-        program_here = program.replace("barnabas.sync", "barnabas")
-        exec(program_here.replace("localhost:9092", broker.bootstrap_servers), names)
+        exec(here(program.replace("barnabas.sync", "barnabas")), names)
         (client,) = [names[each] for each in ("producer", "consumer", "admin") if each in names]
         await client.start()
-        for call in calls(table):
+        for call in calls(here(table)):
             if call != "consumer.close()":
                 result = eval(call.removesuffix(".result()"), names)
                 if inspect.isawaitable(result):

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pyarrow as pa
 import pytest
 
 from barnabas.sync import Consumer, Producer
-from barnabas.testing import Broker
+from tests.served import Served
 
 WORDS = [b"one", b"", b"three" * 30, b"four", b"five!"]
 SPARSE = [b"one", None, b"three" * 30, None, b"five!"]
@@ -56,9 +56,9 @@ MADE: dict[str, Callable[[list[Any]], Any]] = {
 
 
 @pytest.fixture(scope="module")
-def broker() -> Iterator[Broker]:
-    with Broker() as running:
-        yield running
+def node(served: Served) -> Served:
+    served.create_topic("arrow", configs={"retention.ms": "-1"})  # `TIMES` are long ago
+    return served
 
 
 @pytest.fixture(params=[True, False], ids=["numpy", "lists"], autouse=True)
@@ -68,12 +68,17 @@ def numpy_is_there(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
         monkeypatch.delitem(sys.modules, "barnabas.client.producer.array_columns", raising=False)
 
 
-def sent(broker: Broker, values: object, **columns: object) -> list[Any]:
+def reader(node: Served) -> Consumer:
+    """A seek has to wait for the fetch that is under way: let that be short."""
+    return Consumer(bootstrap_servers=node.bootstrap_servers, fetch_max_wait_ms=10)
+
+
+def sent(node: Served, values: object, **columns: object) -> list[Any]:
     """What a consumer finds."""
-    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+    with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         producer.partitions_for("arrow")
         begin = producer.send_columns("arrow", values, partition=0, **columns).result()[0].offset
-    with Consumer(bootstrap_servers=broker.bootstrap_servers) as consumer:
+    with reader(node) as consumer:
         consumer.assign([("arrow", 0)])
         consumer.seek(("arrow", 0), begin)
         found: list[Any] = []
@@ -84,42 +89,42 @@ def sent(broker: Broker, values: object, **columns: object) -> list[Any]:
 
 @pytest.mark.parametrize("kind", MADE)
 @pytest.mark.parametrize("strings", [WORDS, SPARSE], ids=["full", "sparse"])
-def test_strings_arrive(broker: Broker, kind: str, strings: list[bytes | None]) -> None:
+def test_strings_arrive(node: Served, kind: str, strings: list[bytes | None]) -> None:
     column = MADE[kind](strings)
-    found = sent(broker, column, keys=column)
+    found = sent(node, column, keys=column)
     assert [event.value for event in found] == strings
     assert [event.key for event in found] == strings
 
 
-def test_fixed_sizes_arrive(broker: Broker) -> None:
+def test_fixed_sizes_arrive(node: Served) -> None:
     words = [b"%04d" % number for number in range(5)]
     column = pa.array([b"left", *words], pa.binary(4))[1:]
-    assert [event.value for event in sent(broker, column)] == words
+    assert [event.value for event in sent(node, column)] == words
 
 
 @pytest.mark.parametrize("kind", [pa.int64(), pa.timestamp("ms"), pa.timestamp("us", tz="UTC")])
-def test_times_arrive(broker: Broker, kind: Any) -> None:
+def test_times_arrive(node: Served, kind: Any) -> None:
     times = pa.array(TIMES, pa.int64())
     if kind != pa.int64():
         times = times.cast(pa.timestamp("ms")).cast(kind)
-    found = sent(broker, pa.array(WORDS), timestamps_ms=times)
+    found = sent(node, pa.array(WORDS), timestamps_ms=times)
     assert [event.timestamp for event in found] == TIMES
 
 
-def test_headers_arrive(broker: Broker) -> None:
-    found = sent(broker, pa.array(WORDS), headers=HEADERS)
+def test_headers_arrive(node: Served) -> None:
+    found = sent(node, pa.array(WORDS), headers=HEADERS)
     assert [event.headers for event in found] == HEADERS
 
 
-def test_what_was_read_can_be_sent_on(broker: Broker) -> None:
-    before = sent(broker, pa.array(SPARSE), headers=HEADERS, timestamps_ms=TIMES)
-    with Consumer(bootstrap_servers=broker.bootstrap_servers) as consumer:
+def test_what_was_read_can_be_sent_on(node: Served) -> None:
+    before = sent(node, pa.array(SPARSE), headers=HEADERS, timestamps_ms=TIMES)
+    with reader(node) as consumer:
         consumer.assign([("arrow", 0)])
         consumer.seek(("arrow", 0), before[0].offset)
         batch = consumer.get_batch()
     assert batch is not None
     table = pa.Table.from_batches([batch.to_arrow()])
-    after = sent(broker, table["value"], timestamps_ms=table["timestamp"], headers=table["headers"])
+    after = sent(node, table["value"], timestamps_ms=table["timestamp"], headers=table["headers"])
     assert [event[3:] for event in after] == [event[3:] for event in before]
 
 
@@ -133,9 +138,9 @@ def test_what_was_read_can_be_sent_on(broker: Broker) -> None:
         ({"timestamps_ms": pa.array([1, 2])}, "5 values and 2 timestamps"),
     ],
 )
-def test_what_is_no_column(broker: Broker, options: dict[str, Any], message: str) -> None:
+def test_what_is_no_column(node: Served, options: dict[str, Any], message: str) -> None:
     with (
-        Producer(bootstrap_servers=broker.bootstrap_servers) as producer,
+        Producer(bootstrap_servers=node.bootstrap_servers) as producer,
         pytest.raises((TypeError, ValueError), match=message),
     ):
         producer.send_columns("arrow", pa.array(WORDS), **options)
