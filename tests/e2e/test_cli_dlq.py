@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
+from pathlib import Path
 
 import pytest
 
@@ -143,6 +145,32 @@ def test_letters_are_edited_and_sent_elsewhere(
     assert len(sh.json("dlq", "list", dlq)) == 5
     assert sh.fail("dlq", "redrive", dlq, "--edit", "--edit-with", "cat")[0] == Exit.USAGE
     assert sh.json("dlq", "redrive", dlq, "--to", topic, "-n", "2", "--execute")["sent"] == 2
+
+
+def test_letters_go_back_no_faster_than_the_rate(
+    node: Served, sh: Shell, dlq: str, topic: str
+) -> None:
+    """Four at once, the others a second later: however slow the machine, never sooner."""
+    began_ms = time.time_ns() // 1_000_000
+    assert sh.json("dlq", "redrive", dlq, "--rate", "4", "--execute")["sent"] == 6
+    back = sent_back(node, topic, 6)
+    assert [each.value for each in back] == [b"%d" % number for number in range(6)]
+    assert min(each.timestamp for each in back[4:]) >= began_ms + 1000
+
+
+def test_letters_are_edited_in_the_users_editor(
+    node: Served, sh: Shell, dlq: str, topic: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.delenv("VISUAL", raising=False)
+    monkeypatch.setenv("EDITOR", "false")
+    sh.fail("dlq", "redrive", dlq, "--edit", "--execute")
+    assert len(sh.json("dlq", "list", dlq)) == 6
+    editor = tmp_path / "editor"  # as many do, it ends the last line
+    editor.write_text('text=$(sed s/1/one/ "$1"); echo "$text" > "$1"')
+    monkeypatch.setenv("EDITOR", f"sh {editor}")
+    done = sh.json("dlq", "redrive", dlq, "-n", "3", "--edit", "--execute")
+    assert (done["sent"], done["edited"]) == (3, 1)
+    assert [each.value for each in sent_back(node, topic, 3)] == [b"0", b"one", b"2"]
 
 
 def test_letters_that_do_not_tell_where_they_came_from(node: Served, sh: Shell, topic: str) -> None:

@@ -126,12 +126,16 @@ async def _send(
 
 def by_hand(value: bytes | None) -> bytes | None:
     """Let a person edit a value in $EDITOR. Raises `Failure` for one that is no text."""
+    before = value or b""
     try:
-        text = (value or b"").decode()
+        before.decode()
     except UnicodeDecodeError:
         raise Failure("The value is no text; use --edit-with.", Exit.USAGE) from None
-    edited = click.edit(text)
-    return value if edited is None else edited.encode()
+    edited = click.edit(before)  # as bytes: of a text click changes the ends of lines
+    if edited is None:
+        return value
+    # Many editors end the last line of whatever they save.
+    return edited if before.endswith(b"\n") else edited.removesuffix(b"\n")
 
 
 def by_command(command: str) -> Editor:
