@@ -435,3 +435,20 @@ def test_a_topic_that_comes_later_is_looked_for(
             assert await take(consumer, 1) == [7]
 
     asyncio.run(main())
+
+
+def test_read_committed_shows_what_is_committed_and_nothing_else(node: Served, topic: str) -> None:
+    with Producer(bootstrap_servers=node.bootstrap_servers, transactional_id=topic) as producer:
+        producer.init_transactions()
+        for value in range(4):
+            producer.begin_transaction()
+            producer.send(topic, b"%d" % value, partition=0).result()
+            (producer.commit_transaction if value % 2 else producer.abort_transaction)()
+
+    async def read(level: str, count: int) -> list[int]:
+        async with Consumer(**settings(node, isolation_level=level)) as consumer:
+            await consumer.assign([(topic, 0)])
+            return await take(consumer, count)
+
+    assert asyncio.run(read("read_committed", 2)) == [1, 3]
+    assert asyncio.run(read("read_uncommitted", 4)) == [0, 1, 2, 3]
