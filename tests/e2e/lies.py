@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
 
+from barnabas.records.batch import read_header, write_crc
 from barnabas.records.column_builder import HEADER_ROOM, assemble_batch
 from barnabas.records.compression import Codec, compress
 from barnabas.wire.errors import ErrorCode
@@ -15,26 +16,36 @@ from barnabas.wire.messages.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from tests.e2e.lying_proxy import HOST, Lie, Noise
+from tests.e2e.lying_proxy import HOST, Lie, Noise, Pieces
 
 BOMB_BYTES = 256 << 20
 
 # -- lies in bytes --
 
 
-def at(name: str, change: Callable[[bytes], list[bytes | None]]) -> Noise:
+def at(name: str, change: Callable[[bytes], Pieces]) -> Noise:
     """Noise in place of the answers to one API."""
     return lambda api, frame: change(frame) if api in (name, "any") else [frame]
 
 
-def everywhere(change: Callable[[bytes], list[bytes | None]]) -> Noise:
+def everywhere(change: Callable[[bytes], Pieces]) -> Noise:
     """Noise in place of every answer but those with which a connection begins."""
     return lambda api, frame: [frame] if api == "ApiVersions" else change(frame)
 
 
-def again_and_again(frame: bytes) -> list[bytes | None]:
+def again_and_again(frame: bytes) -> Pieces:
     """An answer, and a thousand for things that were not asked."""
     return [frame, frame * 1000]
+
+
+def trickle(frame: bytes) -> Pieces:
+    """Each byte comes well within request.timeout.ms of the one before; the answer does not."""
+    return [piece for n in range(len(frame)) for piece in (frame[n : n + 1], 0.2)]
+
+
+def flood(frame: bytes) -> Pieces:
+    """A huge length, and as much behind it as is in a bomb."""
+    return [b"\x7f\xff\xff\xff" + frame[4:], *[bytes(1 << 20)] * (BOMB_BYTES >> 20)]
 
 
 NOISES: dict[str, Noise] = {
@@ -53,7 +64,8 @@ NOISES: dict[str, Noise] = {
         lambda frame: [frame[:8] + bytes(255 - byte for byte in frame[8:])]
     ),
     "closed": everywhere(lambda _: [None]),
-    "slow": everywhere(lambda frame: [frame[n : n + 1] for n in range(len(frame))]),
+    "trickle": everywhere(trickle),
+    "byte by byte": everywhere(lambda frame: [frame[n : n + 1] for n in range(len(frame))]),
 }
 
 
@@ -95,7 +107,9 @@ def too_long(data: bytearray) -> None:
 
 
 def many_records(data: bytearray) -> None:
+    """With a CRC that fits: else nobody looks at the number."""
     data[57:61] = b"\x7f\xff\xff\xff"
+    write_crc(data, 0, read_header(data).size)
 
 
 def no_magic(data: bytearray) -> None:

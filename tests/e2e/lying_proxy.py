@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from struct import Struct
 
@@ -23,12 +23,13 @@ _SIZE = Struct(">i")
 
 Lie = Callable[[Message], object]
 """Changes an answer in place."""
-Noise = Callable[[str, bytes], "list[bytes | None]"]
-"""What is sent in place of a frame, given the name of its request: pieces with pauses between them;
-None closes the connection."""
+Pieces = Sequence[bytes | float | None]
+"""Bytes are sent, each piece by itself; a number is a pause in seconds; None closes the connection."""
+Noise = Callable[[str, bytes], Pieces]
+"""What is sent in place of a frame, given the name of its request."""
 
 
-def whole(_name: str, frame: bytes) -> list[bytes | None]:
+def whole(_name: str, frame: bytes) -> Pieces:
     """The frame as it is."""
     return [frame]
 
@@ -106,6 +107,9 @@ class LyingProxy:
             for piece in self._noise(API[key].name, self._changed(key, version, size + frame)):
                 if piece is None:
                     raise ConnectionError("closed on purpose")
+                if not isinstance(piece, bytes):
+                    await asyncio.sleep(piece)
+                    continue
                 writer.write(piece)
                 await writer.drain()
                 await asyncio.sleep(0)

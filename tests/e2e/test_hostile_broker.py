@@ -21,8 +21,9 @@ from barnabas.client.errors import ClientError
 from barnabas.records.compression import Codec
 from barnabas.testing import Broker
 from barnabas.wire.errors import KafkaError
-from tests.e2e.lies import ALWAYS_FIT, LIES, NOISES, bomb, explode
+from tests.e2e.lies import ALWAYS_FIT, LIES, NOISES, bomb, everywhere, explode, flood
 from tests.e2e.lying_proxy import Lie, LyingProxy, Noise, whole
+from tests.in_turn import one_of
 
 STORED = [b"%d" % n for n in range(20)]
 TIMES: dict[str, Any] = {"request_timeout_ms": 700, "socket_connection_setup_timeout_ms": 700}
@@ -215,7 +216,7 @@ async def met(node: Broker, work: Work, lies: dict[str, Lie], noise: Noise) -> o
 
 HARMLESS = {
     "a hundred thousand topics",
-    "slow",
+    "byte by byte",
     "not asked",
     "the same partition twice",
     "throttled for weeks",
@@ -229,6 +230,8 @@ def check_outcome(work: str, name: str, found: object) -> None:
     if not isinstance(found, TROUBLE):
         assert name in HARMLESS, found
         assert "produce" in work or found == STORED
+    if name == "trickle":
+        assert "did not answer" in str(found), found
 
 
 @pytest.mark.parametrize("name", NOISES)
@@ -296,33 +299,57 @@ def peak():
     status = open("/proc/self/status").read()
     return int(status.partition("VmHWM:")[2].split()[0]) << 10
 
-with Consumer(bootstrap_servers=sys.argv[1], max_inflated_batch_bytes=16 << 20) as consumer:
-    before = peak()
-    consumer.assign([("t", 0)])
-    consumer.seek(("t", 0), 0)
-    try:
-        consumer.get_many(timeout_ms=60_000)
-    except ClientError as error:
-        print(peak() - before, error)
+options = {"max_inflated_batch_bytes": 16 << 20, "default_api_timeout_ms": int(sys.argv[2])}
+before = peak()
+try:
+    with Consumer(bootstrap_servers=sys.argv[1], **options) as consumer:
+        consumer.assign([("t", 0)])
+        consumer.seek(("t", 0), 0)
+        outcome = f"{len(consumer.get_many(timeout_ms=60_000))} events"
+except ClientError as error:
+    outcome = error
+print(peak() - before, outcome)
 """
 MOST_BYTES = 128 << 20
 """Half of what is in a bomb."""
 
 
-@pytest.mark.parametrize("codec", [codec for codec in Codec if codec])
-def test_a_bomb_is_not_inflated(node: Broker, codec: Codec) -> None:
-    """In a process of its own, whose memory the system measures."""
-    bomb(codec)
+def read_in_bounds(
+    node: Broker, lies: dict[str, Lie], noise: Noise = whole, patience_ms: int = 60_000
+) -> str:
+    """What comes of reading in a process of its own, whose memory the system measures."""
 
     async def read(address: str) -> object:
-        command = (sys.executable, "-c", READER, address)
+        command = (sys.executable, "-c", READER, address, str(patience_ms))
         child = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
         return (await child.communicate())[0].decode()
 
-    told = str(asyncio.run(met(node, read, {"Fetch": explode(codec)}, whole)))
-    grown, _, error = told.partition(" ")
-    assert "damaged data at offset 0" in error
+    grown, _, outcome = str(asyncio.run(met(node, read, lies, noise))).partition(" ")
     assert int(grown) < MOST_BYTES
+    return outcome
+
+
+@pytest.mark.parametrize("codec", [codec for codec in Codec if codec])
+def test_a_bomb_is_not_inflated(node: Broker, codec: Codec) -> None:
+    bomb(codec)
+    assert "damaged data at offset 0" in read_in_bounds(node, {"Fetch": explode(codec)})
+
+
+HUGE = {
+    "huge length": "frame of 2147483647 bytes",
+    "two billion records": "damaged data at offset 0",
+    "a hundred thousand topics": f"{len(STORED)} events",
+}
+"""Lies that ask for much memory, and what comes of them."""
+
+
+@pytest.mark.parametrize("name", one_of(HUGE))
+def test_huge_numbers_take_little_memory(node: Broker, name: str) -> None:
+    if name in LIES:
+        outcome = read_in_bounds(node, LIES[name])
+    else:
+        outcome = read_in_bounds(node, {}, everywhere(flood), patience_ms=1500)
+    assert HUGE[name] in outcome
 
 
 def test_honest_answers_are_taken(node: Broker) -> None:
