@@ -57,7 +57,8 @@ interop-setup: $(VENV)/.dev
 bench: interop-setup ## Speed and size beside a real Apache Kafka, and what a node bears: benchmarks/*.md
 	@$(BIN)/python -m compileall -q src
 	$(NATIVELY) $(BIN)/python -m benchmarks $(ARGS)
-	$(if $(ARGS),,$(NATIVELY) $(BIN)/python -m benchmarks.bounds)
+	$(if $(ARGS),,missed=0; for program in processing bounds; do \
+	  $(NATIVELY) $(BIN)/python -m benchmarks.$$program || missed=1; done; exit $$missed)
 
 soak: interop-setup ## The long runs: seeds, crash images, swaps (PART=sim: one folder; MINUTES=240)
 	$(PYTEST) -m soak --minutes $(MINUTES) --timeout 3600 --durations 20 tests/$(PART) $(ARGS)

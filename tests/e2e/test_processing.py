@@ -67,6 +67,39 @@ def test_coroutines_side_by_side_in_the_order_of_their_keys(node: Served, topic:
     assert 1 < most <= 7
 
 
+def test_a_thousand_keys_of_one_partition_keep_their_order(node: Served, topic: str) -> None:
+    """The scene of benchmarks/processing.py. Neighbours share a key, so they could overtake."""
+    sent = [f"{number // 2 % 1_000} {number}" for number in range(4_000)]
+    with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
+        keys = [key_of(value).encode() for value in sent]
+        producer.send_many(topic, [value.encode() for value in sent], keys=keys, partition=0)
+    handled: list[str] = []
+    at_work: set[str] = set()
+    most = 0
+
+    async def main() -> None:
+        async with Consumer(topic, **settings(node, topic)) as consumer:
+
+            async def handle(event: Event) -> None:
+                nonlocal most
+                value = text(event)
+                assert key_of(value) not in at_work
+                at_work.add(key_of(value))
+                most = max(most, len(at_work))
+                await asyncio.sleep(0.02)
+                at_work.remove(key_of(value))
+                handled.append(value)
+                if len(handled) == len(sent):
+                    consumer.stop_processing()
+
+            await consumer.process(handle, concurrency=1_000, retry=ONCE)
+            assert await committed(consumer, topic) == len(sent)
+
+    asyncio.run(main())
+    assert check_transformed([sent], [handled], str, key_of) == []
+    assert most > 1
+
+
 @pytest.mark.parametrize("order", ["partition", "none"])
 def test_other_orders(node: Served, topic: str, order: Any) -> None:
     sent = send(node, topic, 100)
