@@ -6,9 +6,13 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterator
 
-from barnabas import Consumer, RebalanceListener
+import pytest
+
+from barnabas import Admin, Consumer, RebalanceListener
 from barnabas.sync import Consumer as BlockingConsumer
-from tests.e2e.test_consumer import TopicPartition, send, settings, until
+from tests.e2e.lies import at
+from tests.e2e.lying_proxy import LyingProxy
+from tests.e2e.test_consumer import PROTOCOLS, TopicPartition, send, settings, until
 from tests.served import Served
 
 
@@ -116,3 +120,68 @@ def test_a_consumer_that_nobody_waited_for_leaves_nothing(node: Served) -> None:
         await until(lambda: not any(t.name == "barnabas-consumer" for t in threading.enumerate()))
 
     asyncio.run(main())
+
+
+def threads_of_clients() -> set[threading.Thread]:
+    return {each for each in threading.enumerate() if each.name == "barnabas-consumer"}
+
+
+@PROTOCOLS
+@pytest.mark.parametrize("at_work", [True, False], ids=["at work", "waiting"])
+def test_a_loop_that_is_cancelled_leaves_its_group_and_the_event_at_hand(
+    node: Served, protocol: str, at_work: bool
+) -> None:
+    topic = f"cancelled-loop-{protocol}-{at_work}"
+    node.create_topic(topic)
+    send(node, topic, 0, 1, 2, partition=0)
+    before = threads_of_clients()
+
+    async def loop(last: asyncio.Event) -> None:
+        options = settings(node, group_id=topic, group_protocol=protocol)
+        async with Consumer(topic, **options) as consumer:
+            async for event in consumer:
+                if event.offset == 2:
+                    last.set()
+                    if at_work:
+                        await asyncio.Event().wait()
+
+    async def main() -> None:
+        last = asyncio.Event()
+        task = asyncio.ensure_future(loop(last))
+        await last.wait()
+        task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+        assert threads_of_clients() <= before
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+        async with Admin(bootstrap_servers=node.bootstrap_servers) as admin:
+            assert not (await admin.describe_consumer_groups([topic]))[topic].members
+        async with Consumer(group_id=topic, **settings(node)) as next_one:
+            assert (await next_one.committed((topic, 0)))[topic, 0].offset == (2 if at_work else 3)
+
+    asyncio.run(main())
+
+
+def test_an_admin_that_is_cancelled_in_a_call_leaves_nothing(node: Served) -> None:
+    proxy = LyingProxy(node.port, noise=at("ListGroups", lambda _: []))
+
+    async def ask(admin: Admin) -> None:
+        async with admin:
+            await admin.list_groups()
+
+    async def main() -> None:
+        async with proxy.serving() as address:
+            admin = Admin(bootstrap_servers=address)
+            task = asyncio.ensure_future(ask(admin))
+            await until(lambda: "ListGroups" in proxy.seen)
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            # The proxy has tasks for as long as a connection is open.
+            await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+            with pytest.raises(RuntimeError, match="not started"):
+                await admin.list_groups()
+
+    before = set(threading.enumerate())
+    asyncio.run(main())
+    asyncio.run(until(lambda: set(threading.enumerate()) <= before))
