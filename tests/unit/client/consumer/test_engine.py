@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 import pytest
 
@@ -31,13 +32,14 @@ def engine_of(
     cluster: Cluster,
     node: FakeNode,
     listener: Callable[[str, list[TopicPartition]], Awaitable[None]] = silent,
+    config: ConsumerConfig = EARLIEST,
 ) -> Engine:
     """An engine without a group."""
     return Engine(
         cluster.ports,
         [(node.host, PORT)],
         ClientConfig(),
-        EARLIEST,
+        config,
         news=lambda: None,
         listener=listener,
     )
@@ -185,6 +187,33 @@ def test_the_next_request_waits_until_the_application_has_what_little_came(asked
         assert engine._fetcher._busy
         await cluster.ports.clock.sleep(1000)
         assert node.seen.count("Fetch") > fetches
+        await engine.close(finished=True)
+
+    play(work)
+
+
+def test_no_more_is_fetched_ahead_than_prefetch_bytes() -> None:
+    async def work(cluster: Cluster, node: FakeNode) -> None:
+        engine = engine_of(cluster, node, config=replace(EARLIEST, prefetch_bytes=500))
+        await engine.open()
+        await engine.use([P0])
+        for _ in range(40):  # one by one, while nobody takes any
+            await fill(cluster, 0)
+            await cluster.ports.clock.sleep(1000)
+        fetches = node.seen.count("Fetch")
+        await fill(cluster, 0)
+        await cluster.ports.clock.sleep(10_000)
+        assert node.seen.count("Fetch") == fetches
+        taken: list[int] = []
+        while engine.ready:
+            sizes = [each.batch.header.size for each in engine.ready]
+            assert sum(sizes[:-1]) < 500  # the last one may reach over the bound
+            assert taken or sum(sizes) >= 500
+            taken.append(engine.ready.popleft().batch.first)
+            engine.taken_bytes += sizes[0]
+            engine.fill()
+            await cluster.ports.clock.sleep(1000)
+        assert taken == list(range(41))
         await engine.close(finished=True)
 
     play(work)
