@@ -12,6 +12,10 @@ from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPa
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages.describe_transactions_request import DescribeTransactionsRequest
+from barnabas.wire.messages.describe_transactions_response import DescribeTransactionsResponse
+from barnabas.wire.messages.end_txn_request import EndTxnRequest
+from barnabas.wire.messages.end_txn_response import EndTxnResponse
 from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -265,9 +269,13 @@ PENDING = {(-1, int(ErrorCode.UNSTABLE_OFFSET_COMMIT))}
 """What a reader of stable offsets is told while a transaction holds them."""
 
 
-def leave_open(node: Node, turn: int) -> Producer:
-    """A transaction that covers records and offsets; its producer outlives the node."""
-    made = transactional(node, "across", **{**KEEPS_BROKERS, "transaction.timeout.ms": 600_000})
+def leave_open(node: Node, turn: int) -> EndTxnRequest:
+    """A transaction that covers records and offsets, and the request that commits it.
+
+    Its producer does not outlive the node: librdkafka forgets all brokers when a node that stops
+    names none (confluentinc/librdkafka, issue 5301), and `KEEPS_BROKERS` then leaves it no address.
+    """
+    made = transactional(node, "across", **{"transaction.timeout.ms": 600_000})
     made.begin_transaction()
     for partition in range(2):
         made.produce("t", f"across-{turn}-{partition}".encode(), partition=partition)
@@ -275,8 +283,18 @@ def leave_open(node: Node, turn: int) -> Producer:
     places = [TopicPartition("t", partition, turn + 1) for partition in range(2)]
     made.send_offsets_to_transaction(places, simple.consumer_group_metadata(), WAIT_SECONDS)
     simple.close()
-    made.flush(WAIT_SECONDS)
-    return made
+    assert made.flush(WAIT_SECONDS) == 0
+    with Client((HOST, node.port)) as client:
+        asked = DescribeTransactionsRequest(["across"])
+        (state,) = ask(client, asked, 0, DescribeTransactionsResponse).transaction_states
+    assert state.transaction_state == "Ongoing", state
+    return EndTxnRequest("across", state.producer_id, state.producer_epoch, committed=True)
+
+
+def end_transaction(node: Node, request: EndTxnRequest) -> None:
+    """As librdkafka would: in a version from before KIP-890."""
+    with Client((HOST, node.port)) as client:
+        loaded(lambda: ask(client, request, 3, EndTxnResponse), lambda answer: [answer.error_code])
 
 
 def offsets_of_travellers(node: Node, *, stable: bool) -> set[tuple[int, int]]:
@@ -312,12 +330,12 @@ def decided_offsets_of_travellers(node: Node) -> set[tuple[int, int]]:
 def test_the_topic_of_transactions_changes_hands(tmp_path: Path, clean: bool) -> None:
     """`__transaction_state` that Kafka wrote is loaded by our node, and the other way round.
 
-    So are offsets that an open transaction holds: its producer ends it on the node that comes next.
+    So are offsets that an open transaction holds: it is ended on the node that comes next.
     """
     names = ("dropped", "kept", "open")
     swap = Swap(tmp_path, DYNAMIC, {})
     seen: dict[str, object] = {}
-    across: Producer | None = None
+    across: EndTxnRequest | None = None
     for turn, node in enumerate((swap.kafka, swap.ours, swap.kafka, swap.ours)):
         with node:
             if turn == 0:
@@ -329,7 +347,7 @@ def test_the_topic_of_transactions_changes_hands(tmp_path: Path, clean: bool) ->
                 assert offsets_of_travellers(node, stable=True) == PENDING
                 before = turn - 1 if turn > 1 else -1
                 assert offsets_of_travellers(node, stable=False) == {(before, 0)}
-                across.commit_transaction(WAIT_SECONDS)
+                end_transaction(node, across)
                 assert decided_offsets_of_travellers(node) == {(turn, 0)}
             one_turn(node, turn)
             seen = dict(look_at_transactions(node, names))
