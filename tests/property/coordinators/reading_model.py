@@ -89,7 +89,8 @@ class ReadingModel:
             is_new = mine != "" and mine not in others
             if is_new and not _is_valid(mine):
                 raise Error(INVALID_REGULAR_EXPRESSION)
-        last = next(iter(found.values()), None)  # all were looked up together
+        # After a refused change some are older than others. Kafka goes by any one, we by the oldest.
+        last = min(found.values(), key=lambda each: (each.at_ms, each.version), default=None)
         if last is not None and self.now <= last.at_ms + LOOK_AFTER_MS:
             return change
         if (

@@ -471,6 +471,19 @@ class Beside(RuleBasedStateMachine):
             assert each.member_epoch == row["epoch"]
 
 
+def test_an_expression_that_a_refused_change_left_out_is_looked_up_again() -> None:
+    """It is older than the other one, and its age counts."""
+    life = Beside()
+    life.begin(interval=0, most=UNLIMITED, there=("a", "b"), regexes=["[tv]", "t|u"])
+    life.a_look_is_due(ms=10_001, late=False)
+    life.time_passes(ms=10_001)
+    life.join_by_regex(member="b", regex=".*", names=None, fate=REFUSED)
+    life.topic(name="v", count=1)
+    life.answer_comes(fate=TAKEN)
+    life.all_go_on()
+    assert [set(each) for each in life.answers] == [{"[tv]", "t|u"}]
+
+
 @in_turn(0, of=2)
 @pytest.mark.timeout(900)  # a life that fails is made shorter for up to five minutes
 def test_random_groups_beside_a_model() -> None:
