@@ -6,6 +6,7 @@ from tests.planted.bug import Bug
 
 CORE = "tests/unit/client/producer/test_core.py::"
 SENDER = "tests/unit/client/producer/test_sender.py::"
+SORTING = "tests/unit/client/producer/test_sorting.py::"
 SPLIT = "tests/unit/client/producer/test_splitting.py::"
 GATHER = "tests/unit/client/producer/test_accumulator.py::"
 TRANSACTION = "tests/unit/client/producer/test_transaction_core.py::"
@@ -67,6 +68,14 @@ BUGS = (
         "            raise error from first\n",
         "            return\n",
         (SENDER + "test_a_failure_that_nobody_asked_for_is_told_by_flush",),
+    ),
+    Bug(
+        "a record overtakes a pile",
+        "One that names its partition is stored before those whose keys wait to be hashed.",
+        "client/producer/sender.py",
+        "            if sorting.piles:\n                sorting.sort(topic)\n",
+        "",
+        (SORTING + "test_every_way_to_send_keeps_its_place_among_them",),
     ),
     Bug(
         "the same memory twice",

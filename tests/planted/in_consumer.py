@@ -39,10 +39,17 @@ BUGS = (
         "an event of a partition that just went",
         "The application is given what somebody else is given, too.",
         "client/consumer/leases.py",
-        'revoked meanwhile."""\n        with self._lock:\n            if self.token is not token:\n'
-        "                return False\n",
-        'revoked meanwhile."""\n        with self._lock:\n',
+        "            if self.token is not token:\n                return False\n",
+        "",
         (HAND + "test_what_goes_while_it_is_reached_for_stays_unhanded",),
+    ),
+    Bug(
+        "a loop goes on behind a seek",
+        "Events that go one by one still pass when their partition is paused, sought or gone.",
+        "client/consumer/leases.py",
+        "            self._turnstile.shut()\n",
+        "",
+        (HAND + "test_a_seek_forgets_what_was_there",),
     ),
     Bug(
         "partitions given away while they are worked on",

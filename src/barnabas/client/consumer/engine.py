@@ -103,7 +103,7 @@ class Engine:
         self._ending = True
         for lease in (*self.leases.held.values(), *self.leases.closing.values()):
             if finished:
-                lease.processed = lease.handed
+                lease.finish()
         try:
             if self.leases.closing and self._member is not None:  # a rebalance is on its way
                 self.moved()

@@ -185,4 +185,4 @@ class Hand:
         events: Iterator[Event[Any, Any]] = rest.each()
         if self._decode is not None:
             events = map(self._decode, events)
-        return lease.hand_out(token, events, [*rest.offsets[1:], piece.end])
+        return lease.hand_out(token, events, rest.offsets, piece.end)

@@ -2,15 +2,17 @@
 
 A lease is one partition for as long as it is this consumer's. The core's thread gives and takes
 leases, and moves them; application threads move `handed` and `processed`. Both do so through methods
-that look at `token` and change the position in one step, under a lock of the consumer's.
+that look at `token` and change the position in one step, under a lock of the consumer's. Events
+that go one by one pass a `Turnstile` instead, which each of these methods shuts first.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import NamedTuple, TypeAlias, TypeVar
 
+from barnabas.client.consumer.turnstile import Turnstile
 from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -42,16 +44,17 @@ class Lease:
     """One partition. Offsets are those of the next record."""
 
     __slots__ = (
+        "_handed",
         "_holds",
         "_lock",
+        "_processed",
+        "_turnstile",
         "abandoned",
         "committed",
         "gone",
-        "handed",
         "leader_epoch",
         "name",
         "paused",
-        "processed",
         "progress",
         "saved",
         "token",
@@ -64,10 +67,9 @@ class Lease:
         """What was fetched under another token is not handed out; None: nothing is any more."""
         self.gone = False
         """Commits are refused."""
-        self.handed = UNKNOWN
-        """Behind what the application was given."""
-        self.processed = UNKNOWN
-        """Behind what it is done with."""
+        self._handed = self._processed = UNKNOWN
+        self._turnstile: Turnstile | None = None
+        """While events are handed out one by one: it knows better than these two."""
         self._holds: dict[object, int] = {}
         """Where threads share a consumer: the first offset in the hands of each."""
         self.abandoned: int | None = None
@@ -81,30 +83,63 @@ class Lease:
         self.paused = False
 
     @property
+    def handed(self) -> int:
+        """Behind what the application was given."""
+        self._look()
+        return self._handed
+
+    @property
+    def processed(self) -> int:
+        """Behind what it is done with."""
+        self._look()
+        return self._processed
+
+    @property
     def busy(self) -> bool:
         """Whether the application has something of it in its hands."""
-        return self.handed != self.processed or bool(self._holds)
+        self._look()
+        return self._handed != self._processed or bool(self._holds)
+
+    def _look(self) -> None:
+        if self._turnstile is not None:
+            with self._lock:
+                self._follow()
+
+    def _shut(self) -> None:
+        """Under the lock, before any change: no more events are handed out one by one."""
+        if self._turnstile is not None:
+            self._turnstile.shut()
+            self._follow()
+            self._turnstile = None
+
+    def _follow(self) -> None:
+        turnstile = self._turnstile
+        if turnstile is not None and (passed := turnstile.passed()):
+            self._processed, self._handed = turnstile.behind(passed - 1), turnstile.behind(passed)
 
     # -- the core --
 
     def move(self, offset: int) -> None:
         """Go on from `offset`; what was fetched before is forgotten."""
         with self._lock:
+            self._shut()
             self.token = object()
             self.progress = self.saved = None
-            self.handed = self.processed = offset
+            self._handed = self._processed = offset
             self.committed = UNKNOWN
             self.leader_epoch = NO_EPOCH
 
     def rewind(self) -> int:
         """Hand out nothing more of what was fetched; from where to fetch it again."""
         with self._lock:
+            self._shut()
             self.token = object()
-            return self.handed
+            return self._handed
 
     def close(self) -> None:
         """Hand out nothing any more."""
         with self._lock:
+            self._shut()
             self.token = None
 
     # -- the application --
@@ -113,54 +148,57 @@ class Lease:
         """The application gets what was fetched under `token`, up to `end`. False, and nothing changes,
         when it was sought, paused or revoked meanwhile."""
         with self._lock:
+            self._shut()
             if self.token is not token:
                 return False
-            self.handed = end
+            self._handed = end
             return True
 
-    def hand_out(self, token: object, events: Iterable[T], ends: Iterable[int]) -> Iterator[T]:
-        """`give` for one event after the other, each up to its end. To ask for the next says that one
-        is processed, unless it was sought meanwhile."""
-        lock, last = self._lock, self.handed
-        for event, end in zip(events, ends, strict=True):
-            with lock:
-                if self.handed == last:
-                    self.processed = last
-                if self.token is not token:
-                    return
-                self.handed = last = end
-            yield event
-        with lock:
-            if self.handed == last:
-                self.processed = last
+    def hand_out(
+        self, token: object, events: Iterable[T], offsets: Sequence[int], end: int
+    ) -> Iterator[T]:
+        """`give` for one event after the other; `end` is behind the last of their `offsets`. To ask for
+        the next says that one is processed; of the last that comes, `finish` says it. Any other change
+        of the lease ends the iterator."""
+        with self._lock:
+            if self.token is not token:
+                return iter(())
+            self._shut()
+            turnstile = self._turnstile = Turnstile(self._handed, offsets, end)
+        return turnstile.admit(events)
 
     def take_back(self, token: object, offset: int) -> None:
         """What it got from `offset` on could not be given to it."""
         with self._lock:
+            self._shut()
             if self.token is token:
-                self.handed = offset
+                self._handed = offset
 
     def finish(self) -> None:
         """The application is done with all that it got."""
         with self._lock:
-            self.processed = self.handed
+            self._shut()
+            self._processed = self._handed
 
     def drop(self) -> None:
         """It gives back what it has not processed."""
         with self._lock:
-            self.handed = self.processed
+            self._shut()
+            self._handed = self._processed
 
     def publish(self, reached: int, progress: OffsetAndMetadata) -> None:
         """So far have records that are worked on side by side come, unless it was sought behind
         `reached`."""
         with self._lock:
-            if self.handed == reached:
-                self.progress, self.processed = progress, progress.offset
+            self._shut()
+            if self._handed == reached:
+                self.progress, self._processed = progress, progress.offset
 
     def hold(self, holder: object) -> None:
         """No commit passes what is handed out next until `holder` releases it; nor after a seek."""
         with self._lock:
-            self._holds[holder] = min(self.handed, self._holds.get(holder, self.handed))
+            self._shut()
+            self._holds[holder] = min(self._handed, self._holds.get(holder, self._handed))
 
     def release(self, holder: object, *, done: bool) -> None:
         """`holder` has nothing any more. What it is not `done` with, no commit ever passes."""

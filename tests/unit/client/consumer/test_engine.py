@@ -144,7 +144,8 @@ def test_what_was_fetched_is_handed_out_before_a_reset() -> None:
         (delivery,) = engine.ready
         assert delivery.lease.token is delivery.token
         assert delivery.lease.handed == 0
-        delivery.lease.handed = delivery.lease.processed = 1
+        assert delivery.lease.give(delivery.token, 1)
+        delivery.lease.finish()
         engine.ready.clear()
         engine.fill()
         await cluster.ports.clock.sleep(1000)

@@ -87,6 +87,7 @@ def test_one_by_one(desk: Desk) -> None:
     # A loop that was left goes on where it was.
     desk.hand.finish()
     assert [event.offset for event in desk.hand.one_by_one()] == [2]
+    desk.hand.finish()
     assert (desk.lease.handed, desk.lease.processed) == (3, 3)
 
 
@@ -143,11 +144,11 @@ def test_what_was_handed_out_before_a_pause_is_processed_all_the_same(desk: Desk
     desk.give(0, b"a", b"b")
     if how == "take":
         assert [event.offset for event in desk.hand.take(1)] == [0]
-        desk.lease.token = object()  # as `Engine.pause` does
+        desk.lease.rewind()  # as `Engine.pause` does
     else:
         for event in desk.hand.one_by_one():
             assert event.offset == 0
-            desk.lease.token = object()
+            desk.lease.rewind()
     desk.hand.finish()
     assert not desk.lease.busy
     assert desk.lease.processed == 1
@@ -164,7 +165,7 @@ def test_a_revoked_partition_hands_out_no_more_and_the_core_hears_when_it_is_fre
     else:
         events = desk.hand.one_by_one()
         assert next(events).offset == 0
-    desk.lease.token = None
+    desk.lease.close()
     assert desk.lease.handed != desk.lease.processed
     if how == "one_by_one":
         assert list(events) == []

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+from threading import Event, Lock, Thread
+from unittest.mock import Mock
+
 import pytest
 
-from barnabas.client.consumer.leases import CommitRefused, Leases, OffsetAndMetadata
+from barnabas.client.consumer.leases import CommitRefused, Lease, Leases, OffsetAndMetadata
+from barnabas.client.consumer.turnstile import Turnstile
 
 A, B = ("t", 0), ("t", 1)
 
@@ -17,20 +22,24 @@ def begun(*positions: int) -> Leases:
     return leases
 
 
+def give(lease: Lease, end: int) -> None:
+    assert lease.give(lease.token, end)
+
+
 def offsets(found: dict[tuple[str, int], OffsetAndMetadata]) -> dict[tuple[str, int], int]:
     return {name: each.offset for name, each in found.items()}
 
 
 def test_what_is_in_hand_is_committed_only_when_told_to() -> None:
     leases = begun(5, 7)
-    leases.held[A].handed = 9
+    give(leases.held[A], 9)
     assert offsets(leases.to_commit(processed_only=True)) == {A: 5, B: 7}
     assert offsets(leases.to_commit(processed_only=False)) == {A: 9, B: 7}
 
 
 def test_what_is_committed_is_not_committed_again_and_never_goes_back() -> None:
     leases = begun(5, 7)
-    leases.held[A].handed = 9
+    give(leases.held[A], 9)
     leases.committed(leases.to_commit(processed_only=False))
     assert leases.to_commit(processed_only=False) == {}
     # The automatic commit knows of less than was told to commit.
@@ -41,18 +50,18 @@ def test_what_is_done_behind_an_offset_is_committed_with_it_once() -> None:
     leases = begun(5, 7)
     leases.committed(leases.to_commit(processed_only=True))
     lease = leases.held[A]
-    lease.handed = 12
-    lease.progress = OffsetAndMetadata(5, "gaps")
+    give(lease, 12)
+    lease.publish(12, OffsetAndMetadata(5, "gaps"))
+    assert lease.progress is not None
     assert leases.to_commit(processed_only=True) == {A: lease.progress}
     leases.committed({A: lease.progress})
     assert leases.to_commit(processed_only=True) == {}
-    lease.progress = OffsetAndMetadata(6, "others")
-    lease.processed = 6
+    lease.publish(12, OffsetAndMetadata(6, "others"))
     assert leases.to_commit(processed_only=True) == {A: lease.progress}
     leases.committed({A: OffsetAndMetadata(9)})  # told to
     assert leases.to_commit(processed_only=True) == {}
-    lease.processed = 10  # one by one again
-    assert offsets(leases.to_commit(processed_only=True)) == {A: 10}
+    lease.finish()  # one by one again
+    assert offsets(leases.to_commit(processed_only=True)) == {A: 12}
 
 
 def test_a_seek_back_is_committed() -> None:
@@ -70,10 +79,11 @@ def test_a_partition_without_a_position_is_not_committed() -> None:
 
 def test_a_closing_partition_hands_out_nothing_and_takes_commits() -> None:
     leases = begun(5, 7)
+    give(leases.held[A], 6)
     (lease,) = leases.close([A])
     assert lease.token is None
     assert A not in leases.held
-    lease.handed = lease.processed = 6
+    lease.finish()
     assert offsets(leases.to_commit(processed_only=True)) == {A: 6, B: 7}
     assert leases.checked({A: OffsetAndMetadata(6)})
 
@@ -91,7 +101,7 @@ def test_commits_for_what_is_gone_are_refused() -> None:
 
 def test_who_held_something_when_it_went_is_told_once() -> None:
     leases = begun(5, 7)
-    leases.held[A].handed = 6
+    give(leases.held[A], 6)
     leases.end([A, B])
     with pytest.raises(CommitRefused) as refused:
         leases.refuse_late()
@@ -102,12 +112,13 @@ def test_who_held_something_when_it_went_is_told_once() -> None:
 def test_a_partition_that_comes_back_is_another_lease() -> None:
     leases = begun(5, 7)
     old = leases.held[A]
+    give(old, 99)
     leases.end([A])
     (new,) = leases.begin([A])
     assert new is not old
     assert old.gone
     assert new.token is not None
-    old.processed = 99  # what was in hand then says nothing about now
+    old.finish()  # what was in hand then says nothing about now
     assert offsets(leases.to_commit(processed_only=True)) == {B: 7}
 
 
@@ -125,3 +136,51 @@ def test_no_commit_passes_what_a_thread_holds() -> None:
         for processed_only in (True, False):
             assert lease.to_commit(processed_only=processed_only) == OffsetAndMetadata(offset)
     assert not lease.busy
+
+
+def test_one_by_one_the_position_follows_the_offsets_over_gaps() -> None:
+    lease = begun(5, 7).held[A]
+    events = lease.hand_out(lease.token, "abc", [6, 7, 11], 14)
+    assert (lease.processed, lease.handed) == (5, 5)
+    seen = [(event, lease.processed, lease.handed) for event in events]
+    assert seen == [("a", 5, 7), ("b", 7, 11), ("c", 11, 14)]
+
+
+def test_ctrl_c_while_a_loop_is_ended_counts_nothing_as_handed_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    lease = begun(0, 0).held[A]
+    next(lease.hand_out(lease.token, "abc", range(3), 3))
+    with monkeypatch.context() as patched:
+        patched.setattr(Turnstile, "passed", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            lease.finish()
+    assert (lease.processed, lease.handed) == (0, 1)
+
+
+def test_a_pause_from_another_thread_knows_exactly_what_has_passed() -> None:
+    """Else an event would be skipped, or come twice, when the rest is fetched again."""
+    (lease,) = Leases(Lock()).begin([A])
+    lease.move(0)
+    done = Event()
+
+    def pause_again_and_again() -> None:
+        while not done.is_set():
+            lease.rewind()
+
+    interval, core = sys.getswitchinterval(), Thread(target=pause_again_and_again)
+    sys.setswitchinterval(1e-5)
+    core.start()
+    try:
+        expected = cut_short = 0
+        while cut_short < 200:
+            token = lease.token
+            rest = range(lease.handed, lease.handed + 50_000)
+            assert rest.start == expected
+            for offset in lease.hand_out(token, rest, rest, rest.stop):
+                expected = offset + 1
+            cut_short += rest.start < expected < rest.stop
+    finally:
+        done.set()
+        core.join()
+        sys.setswitchinterval(interval)
