@@ -12,9 +12,9 @@ import select
 import socket
 import statistics
 import struct
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
@@ -24,7 +24,10 @@ from barnabas.wire.messages.list_offsets_request import (
     ListOffsetsRequest,
     ListOffsetsTopic,
 )
-from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
+from barnabas.wire.messages.list_offsets_response import (
+    ListOffsetsPartitionResponse,
+    ListOffsetsResponse,
+)
 from benchmarks import frames, loaders
 from benchmarks.frames import FETCH_VERSION, Topic
 from benchmarks.groups import Wire, cpu_seconds, frame_of
@@ -54,7 +57,8 @@ def at_most(title: str, unit: str, goal: float) -> Figure:
 
 def many_partitions(count: int, watched: int) -> Callable[[Target], tuple[float, ...]]:
     """Produce p99 ÷ that on one partition; CPU per empty poll (µs) over `watched` ÷ that over one;
-    idle CPU (%); resident MB; seconds from a start after a clean stop to the first answer."""
+    idle CPU (%); resident MB; seconds from a start after a clean stop to the first answer, and
+    until every partition has told its end."""
 
     def measure(target: Target) -> tuple[float, ...]:
         one = target.topic(1, PAGE_CACHE)
@@ -70,9 +74,28 @@ def many_partitions(count: int, watched: int) -> Callable[[Target], tuple[float,
         began = time.monotonic()
         target.node.start()
         started = time.monotonic() - began
-        return ratio, poll_many, poll_many / poll_one, idle, size, started
+        _until_served(target.node, many)
+        served = time.monotonic() - began
+        return ratio, poll_many, poll_many / poll_one, idle, size, started, served
 
     return measure
+
+
+def _until_served(node: Node, topics: list[Topic]) -> None:
+    """Each partition has events. Raises `ToolError`."""
+    deadline = time.monotonic() + WAIT_SECONDS
+    with contextlib.closing(Wire(node)) as wire:
+        for topic in topics:
+            while not all(each.offset > 0 for each in _ends(wire, topic, topic.partitions)):
+                if time.monotonic() > deadline:
+                    raise ToolError(f"{topic.name} is not served")
+
+
+def _ends(wire: Wire, topic: Topic, count: int) -> Sequence[ListOffsetsPartitionResponse]:
+    """Of the first partitions."""
+    parts = [ListOffsetsPartition(number, -1, LATEST) for number in range(count)]
+    asked = ListOffsetsRequest(topics=[ListOffsetsTopic(topic.name, parts)])
+    return wire.ask(asked, ListOffsetsResponse, LIST_VERSION).topics[0].partitions
 
 
 def _singles(target: Target, topics: list[Topic]) -> float:
@@ -88,12 +111,9 @@ def _singles(target: Target, topics: list[Topic]) -> float:
 
 def _session(wire: Wire, topic: Topic, watched: int) -> tuple[int, int]:
     """A fetch session over the first partitions, from their ends on: its id and next epoch."""
-    parts = [ListOffsetsPartition(number, -1, LATEST) for number in range(watched)]
-    asked = ListOffsetsRequest(topics=[ListOffsetsTopic(topic.name, parts)])
-    ends = wire.ask(asked, ListOffsetsResponse, LIST_VERSION).topics[0].partitions
     wanted = [
         FetchPartition(each.partition_index, fetch_offset=each.offset, partition_max_bytes=1 << 20)
-        for each in ends
+        for each in _ends(wire, topic, watched)
     ]
     request = FetchRequest(
         session_epoch=0,
@@ -343,12 +363,12 @@ def _end_of(wire: Wire, topic: str, end: int) -> None:
 
 def _beside_reader(target: Target, topic: Topic, events: int) -> float:
     """p99 (µs) on another topic while one consumer reads the large one; the median of the looks."""
-    reader = threading.Thread(target=loaders.wire_consume, args=(target.node, topic, events))
-    reader.start()
-    seen = [p99(target)]
-    while reader.is_alive():
-        seen.append(p99(target))
-    reader.join()
+    with ThreadPoolExecutor(1) as pool:
+        reader = pool.submit(loaders.wire_consume, target.node, topic, events)
+        seen = [p99(target)]
+        while not reader.done():
+            seen.append(p99(target))
+        reader.result()
     whole = seen[:-1] or seen  # the last look went on when the reader was done
     return sorted(whole)[len(whole) // 2]
 
@@ -373,6 +393,7 @@ def growth_rows(scale: float) -> list[Row]:
                 at_most(f"{on}, one long poll over {watched:,}: idle CPU", "%", 2),
                 at_most(f"{on}: resident memory", "MB", 300),
                 at_most(f"{on}: start after a clean stop", "s", 3),
+                at_most("until each of them has told its end", "s", 3),
             ),
             many_partitions(partitions, watched),
         ),

@@ -27,7 +27,8 @@ from barnabas.records.builder import build_batch
 from barnabas.records.compression import XERIAL_MAGIC, Codec, compress
 from barnabas.server.limits import ELEMENTS_OF, MEMBER_GONE_MS
 from barnabas.wire.apis import API
-from barnabas.wire.codec import encode
+from barnabas.wire.codec import decode, encode
+from barnabas.wire.messages.produce_response import ProduceResponse
 from barnabas.wire.primitives import write_uvarint
 from benchmarks import frames, loaders, questions
 from benchmarks.frames import Topic
@@ -54,6 +55,8 @@ SEND_BYTES = 64 << 10
 """What the kernel takes of an attacker at one go. It copies megabytes without a pause, and for two
 milliseconds the node gets no core that an attacker on another machine would not have."""
 PROBE = struct.pack(">ihhih", 10, 18, 0, 7, -1)
+RESPONSE_HEADER = 5
+"""Bytes: the correlation id, and no tagged fields."""
 READY_SECONDS = 60.0
 NEWEST = dict(served())
 """The last version of each API that a broker listener serves."""
@@ -165,7 +168,13 @@ def compression_bombs(address: Address, topic: Topic) -> None:
         (Codec.LZ4, compress(Codec.LZ4, zeros)),
         (Codec.ZSTD, compress(Codec.ZSTD, zeros)),
     ]
-    _flood(address, [frames.produce_request(topic, 0, _bomb(*each)) for each in packed])
+    bombs = [frames.produce_request(topic, 0, _bomb(*each)) for each in packed]
+    for bomb in bombs:  # a node that takes one has not looked into it
+        with _open(address, bomb) as client, client.makefile("rb") as stream:
+            body = stream.read(int.from_bytes(stream.read(frames.SIZE_BYTES)))
+        answer = decode(ProduceResponse, frames.PRODUCE_VERSION, body, RESPONSE_HEADER)
+        assert answer.responses[0].partition_responses[0].error_code
+    _flood(address, bombs)
 
 
 def large_answers(address: Address, topic: Topic, *, read: bool) -> None:
@@ -202,6 +211,14 @@ CONNECTIONS = {
 
 LONG_LOOKS = {"1,000 clients, one byte a second": BURSTS_ROUNDS}
 """Rounds of a look; others have `ROUNDS`."""
+
+MORE_LOOKS = {"60 clients that never read": 3 * LOOKS}
+"""The attack is over in the first tenth of a look, when the sockets are full: few events meet it."""
+
+TOPIC_CONFIGS = {
+    "compression bombs, four codecs": {"cleanup.policy": "compact", "max.message.bytes": "16777216"}
+}
+"""Of the topic that is attacked: records are inflated only where their keys count."""
 
 ready: multiprocessing.synchronize.Event
 """Set by an attack that has begun; of its process alone."""
@@ -285,6 +302,8 @@ def attacked(name: str, target: Target, topic: Topic) -> Iterator[None]:
         if not started.wait(READY_SECONDS):
             raise ToolError(f"{name} does not begin")
         yield
+        if not process.is_alive():
+            raise ToolError(f"{name} has ended too soon")
     finally:
         process.kill()
         process.join()
@@ -304,14 +323,16 @@ def attack(name: str, connections: int, rounds: int) -> Callable[[Target], tuple
     node's memory grows at most, beyond what its connections may cost."""
 
     def measure(target: Target) -> tuple[float, ...]:
-        topic = target.topic(1, PAGE_CACHE)
-        loaders.wire_produce(target.node, [frames.produce_frame(topic, 0, 900, 1_000)], 1, 5, 40)
+        topic = target.topic(1, PAGE_CACHE, TOPIC_CONFIGS.get(name))
+        if name not in TOPIC_CONFIGS:
+            megabyte = frames.produce_frame(topic, 0, 900, 1_000)
+            loaders.wire_produce(target.node, [megabyte], 1, 5, 40)
         if name in ON_MUCH_STATE:
             questions.fill((HOST, target.node.port))
         else:
             _know_all(target)
         quiet, beside, grown = [], [], []
-        for _ in range(LOOKS):
+        for _ in range(MORE_LOOKS.get(name, LOOKS)):
             if name in ON_MUCH_STATE:
                 time.sleep(MEMBER_GONE_MS / 1000)  # until the last attackers' questions are gone
             quiet.append(p99(target, rounds))

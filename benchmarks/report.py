@@ -233,6 +233,8 @@ def write_bounds(sections: Mapping[str, list[Bound]]) -> None:
 group of rows, on {machine()}; the clients ran on the same cores.
 `python -m benchmarks.bounds --kafka` measures a real Apache Kafka, too. One with a heap of 1 GB answers nobody
 any more under the 300 half frames (seen on 2026-12-24); ours takes a millisecond, as before.
+Attackers run at the lowest priority, since on another machine they would take no core from the node; the cold reader
+reads 2 of the 10 GB.
 """
     ]
     for title, bounds in sections.items():
