@@ -127,9 +127,14 @@ def kafka_python(topic: Topic, watch: Watch) -> None:
 
     consumer = KafkaConsumer(bootstrap_servers=topic.address, auto_offset_reset="earliest")
     consumer.assign([TopicPartition(topic.name, number) for number in range(topic.partitions)])
+    step = left = 1  # as in `_each`
     for event in consumer:
-        if event.value is not None and watch.saw(1):
-            break
+        if event.value is not None:
+            left -= 1
+            if not left:
+                if watch.saw(step):
+                    break
+                step = left = watch.left
     consumer.close()
 
 

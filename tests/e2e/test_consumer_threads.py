@@ -98,6 +98,16 @@ def test_the_event_in_another_threads_loop_is_not_committed(
     assert committed(node, topic) == 1
 
 
+def test_the_event_of_a_loop_whose_thread_has_ended_comes_again(
+    node: Served, topic: str, other: ThreadPoolExecutor
+) -> None:
+    with member(node, topic) as consumer:
+        events = iter(consumer)
+        assert [other.submit(lambda: next(events).offset).result() for _ in range(2)] == [0, 1]
+        other.shutdown()
+        assert next(iter(consumer)).offset == 1
+
+
 def test_a_rebalance_waits_for_every_thread(
     node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:

@@ -23,7 +23,7 @@ BUGS = (
         "a commit passes another thread's events",
         "Threads share a consumer; one asks for more, and what the others work on is committed.",
         "client/consumer/leases.py",
-        "offset, progress = min(offset, held), None",
+        "offset, progress = min(offset, *held), None",
         "progress = None",
         (LEASES + "test_no_commit_passes_what_a_thread_holds",),
     ),

@@ -138,10 +138,9 @@ class Consumer(Configured[K, V]):
         """All events, for as long as the consumer runs. For one thread; several use `get_many`."""
         while self._alive():
             running = self._core()
-            if not self._next(lambda each: each.hand.has_next(), SLICE_MS):
+            if not self._next(lambda each: each.hand.has_next(), SLICE_MS, loops=True):
                 continue
             self._holders.release()  # what was passed over; a loop says itself how far it is
-            self._looping = current_thread()
             try:
                 for event in running.hand.one_by_one():
                     yield event
@@ -171,15 +170,19 @@ class Consumer(Configured[K, V]):
             if batch is not None:
                 yield batch
 
-    def _next(self, take: Callable[[Running], G], timeout_ms: int) -> G | None:
+    def _next(
+        self, take: Callable[[Running], G], timeout_ms: int, *, loops: bool = False
+    ) -> G | None:
         """What `take` finds when there is something, None when that takes too long."""
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
         running = self._core()
         with self._lock:
+            if self._looping is not None and not self._looping.is_alive():
+                running.hand.give_back()  # its handler may have failed half way
             running.hand.finish()
             self._holders.release()
-            self._looping = None
+            self._looping = current_thread() if loops else None
         clock = running.ports.clock
         deadline = clock.monotonic_ms() + timeout_ms
         while True:

@@ -60,6 +60,11 @@ class Hand:
                 self._soon(self._engine.moved)
         self._touched.clear()
 
+    def give_back(self) -> None:
+        """The event that `one_by_one` gave last is not processed: it comes again."""
+        for lease in self._touched:
+            lease.drop()
+
     def check_owned(self) -> None:
         """Raises `CommitRefused` when something that was handed out is somebody else's by now."""
         lost = {lease.name for lease in self._touched if lease.gone}

@@ -126,6 +126,8 @@ class Lease:
             self.token = object()
             self.progress = self.saved = None
             self._handed = self._processed = offset
+            if self.abandoned is not None and offset <= self.abandoned:
+                self.abandoned = None  # it comes again
             self.committed = UNKNOWN
             self.leader_epoch = NO_EPOCH
 
@@ -209,18 +211,14 @@ class Lease:
 
     # -- commits --
 
-    def _first_held(self) -> int | None:
-        with self._lock:
-            firsts = [*self._holds.values(), self.abandoned]
-        return min((first for first in firsts if first is not None), default=None)
-
     def to_commit(self, *, processed_only: bool) -> OffsetAndMetadata | None:
         """What is new since the last commit."""
-        offset = self.processed if processed_only else self.handed
-        progress = self.progress
-        held = self._first_held()  # last: a hold is there before the offset moves
-        if held is not None:
-            offset, progress = min(offset, held), None
+        with self._lock:
+            self._follow()
+            offset, progress = self._processed if processed_only else self._handed, self.progress
+            held = [each for each in (*self._holds.values(), self.abandoned) if each is not None]
+        if held:
+            offset, progress = min(offset, *held), None
         if progress is not None and progress.offset >= offset:
             stale = progress == self.saved or progress.offset < self.committed
             return None if stale else progress

@@ -18,7 +18,7 @@ from barnabas.client.producer.rows import record_size
 from barnabas.records.record import Headers
 
 PILE_RECORDS: Final = 256
-"""So many are sorted at the latest."""
+"""So many are sorted at the latest, or as many as could fill a batch."""
 
 
 class _Pile:
@@ -48,6 +48,7 @@ class Sorting:
     ) -> None:
         self._records = records
         self._linger_ms = config.linger_ms
+        self._batch_size = config.batch_size
         self._largest = config.max_request_size
         self._now = now
         self.piles: dict[str, _Pile] = {}
@@ -81,7 +82,7 @@ class Sorting:
         pile.headers.append(headers)
         pile.nbytes += size
         records.buffered_bytes += size
-        if len(pile.keys) >= PILE_RECORDS:
+        if len(pile.keys) >= PILE_RECORDS or pile.nbytes >= self._batch_size:
             self.sort(topic)
         return True
 

@@ -136,6 +136,10 @@ def test_no_commit_passes_what_a_thread_holds() -> None:
         for processed_only in (True, False):
             assert lease.to_commit(processed_only=processed_only) == OffsetAndMetadata(offset)
     assert not lease.busy
+    for start, offset in ((5, 4), (4, 8)):  # only a seek to what was abandoned makes up for it
+        lease.move(start)
+        give(lease, 8)
+        assert lease.to_commit(processed_only=False) == OffsetAndMetadata(offset)
 
 
 def test_one_by_one_the_position_follows_the_offsets_over_gaps() -> None:

@@ -92,6 +92,16 @@ def test_a_pile_counts_as_memory_and_is_bounded() -> None:
     play(work, partitions=PARTITIONS)
 
 
+def test_what_fills_a_batch_does_not_linger_in_a_pile() -> None:
+    async def work(cluster: Cluster, _node: FakeNode) -> None:
+        async with Sender(cluster, PATIENT) as sender:
+            delivery = await piled(sender)
+            took(sender, b"third", bytes(PATIENT.batch_size))
+            assert delivery.batch.partition >= 0
+
+    play(work, partitions=PARTITIONS)
+
+
 def test_a_record_that_is_too_large_is_refused_at_once() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         async with Sender(cluster, PATIENT) as sender:
