@@ -249,6 +249,8 @@ def last_epoch(duel: Duel) -> None:
     fresh = begin(transactional_id="worn")
     for side in duel.sides:
         side.repeat(Case("wear", 22, 4, fresh), LAST_EPOCH - 1)
+    for side in duel.sides:
+        side.close()  # on a busy machine that took longer than a node keeps an idle connection
     worn = duel.compare(Case("before the last epoch", 22, 4, fresh, valid=True))
     assert worn["producer_epoch"] == LAST_EPOCH - 1
     for epoch in (LAST_EPOCH - 1, LAST_EPOCH - 1, 7, LAST_EPOCH):

@@ -98,9 +98,9 @@ func (m *saramaMember) ConsumeClaim(session sarama.ConsumerGroupSession, claim s
 			}
 			last := m.handOut(first, claim)
 			begun := now()
-			session.MarkMessage(last, "")
+			session.MarkMessage(last, session.MemberID())
 			session.Commit()
-			if m.committed(last) {
+			if m.committed(last, session.MemberID()) {
 				m.notes.committed(begun, map[int32]int64{last.Partition: last.Offset + 1})
 			}
 		case <-session.Context().Done():
@@ -109,15 +109,16 @@ func (m *saramaMember) ConsumeClaim(session sarama.ConsumerGroupSession, claim s
 	}
 }
 
-// committed says whether the group's offset is behind this message; what is handed out next is committed later.
-func (m *saramaMember) committed(last *sarama.ConsumerMessage) bool {
+// committed says whether the group's offset is behind this message, and this member's doing: its successor may
+// have committed the same. What is handed out next is committed later.
+func (m *saramaMember) committed(last *sarama.ConsumerMessage, member string) bool {
 	wanted := map[string][]int32{last.Topic: {last.Partition}}
 	answer, err := m.admin.ListConsumerGroupOffsets(m.notes.Group, wanted)
 	if err != nil {
 		return false
 	}
 	block := answer.GetBlock(last.Topic, last.Partition)
-	return block != nil && block.Err == sarama.ErrNoError && block.Offset == last.Offset+1
+	return block != nil && block.Err == sarama.ErrNoError && block.Offset == last.Offset+1 && block.Metadata == member
 }
 
 // handOut takes what is there already together with the first message; the last of them is returned.
