@@ -188,8 +188,9 @@ class Pipeline:
         assert value is not None
         assert partition is not None
         self.inputs[partition].append(value.decode())
-        place = partition, message.offset()
-        self.note(Acked("load", now(), self.source, *place, value.decode()))
+        offset = message.offset()
+        if offset is not None:  # librdkafka may not learn it of a batch that was repeated
+            self.note(Acked("load", now(), self.source, partition, offset, value.decode()))
 
     def _read(self) -> None:
         """Reads what is committed in the sink, through all crashes."""

@@ -11,8 +11,18 @@ import (
 
 // loop reads, and writes each value as `value|transaction` to the same partition of the sink.
 func (franz) loop(address string, n *notes) {
+	// A session tells of one revocation between two transactions and keeps quiet about further ones. The
+	// assignor is eager: who is assigned something has nothing else any more.
+	var held map[string][]int32
 	tell := func(event string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, client *kgo.Client, topics map[string][]int32) {
+			if event == "assigned" && held != nil {
+				n.moved("lost", held, -1)
+			}
+			held = nil
+			if event == "assigned" {
+				held = topics
+			}
 			n.moved(event, topics, -1)
 		}
 	}
