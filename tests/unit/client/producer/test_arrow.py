@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pyarrow as pa
 import pytest
 
+from barnabas.client.admin.errors import AdminError
 from barnabas.sync import Consumer, Producer
 from tests.served import Served
 
@@ -57,7 +59,8 @@ MADE: dict[str, Callable[[list[Any]], Any]] = {
 
 @pytest.fixture(scope="module")
 def node(served: Served) -> Served:
-    served.create_topic("arrow", configs={"retention.ms": "-1"})  # `TIMES` are long ago
+    with suppress(AdminError):  # a worker may come to this module twice, with the same Kafka
+        served.create_topic("arrow", configs={"retention.ms": "-1"})  # `TIMES` are long ago
     return served
 
 
