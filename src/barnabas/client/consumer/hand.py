@@ -61,9 +61,9 @@ class Hand:
         self._touched.clear()
 
     def give_back(self) -> None:
-        """The event that `one_by_one` gave last is not processed: it comes again."""
-        for lease in self._touched:
-            lease.drop()
+        """The event that `one_by_one` gave last is not processed; see `Lease.give_back`."""
+        if self._piece is not None:
+            self._piece.lease.give_back(self._piece.token)
 
     def check_owned(self) -> None:
         """Raises `CommitRefused` when something that was handed out is somebody else's by now."""

@@ -188,6 +188,19 @@ class Lease:
             self._shut()
             self._handed = self._processed
 
+    def give_back(self, token: object) -> None:
+        """What it has not processed is handed out again. Where what was fetched under `token` is gone,
+        after a pause, it can't be: then no commit passes it."""
+        with self._lock:
+            self._shut()
+            if self.token is token:
+                self._handed = self._processed
+            elif self._handed != self._processed:
+                self._abandon(self._processed)
+
+    def _abandon(self, first: int) -> None:
+        self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
+
     def publish(self, reached: int, progress: OffsetAndMetadata) -> None:
         """So far have records that are worked on side by side come, unless it was sought behind
         `reached`."""
@@ -207,7 +220,7 @@ class Lease:
         with self._lock:
             first = self._holds.pop(holder, None)
             if not done and first is not None:
-                self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
+                self._abandon(first)
 
     # -- commits --
 
