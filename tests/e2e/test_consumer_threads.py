@@ -109,7 +109,7 @@ def test_the_event_of_a_loop_whose_thread_has_ended_comes_again(
 
 
 def test_no_commit_passes_the_event_of_a_loop_that_ended_in_a_pause(
-    node: Served, topic: str, other: ThreadPoolExecutor
+    node: Served, topic: str, other: ThreadPoolExecutor, caplog: pytest.LogCaptureFixture
 ) -> None:
     with member(node, topic) as consumer:
         events = iter(consumer)
@@ -119,6 +119,7 @@ def test_no_commit_passes_the_event_of_a_loop_that_ended_in_a_pause(
         consumer.resume((topic, 0))
         assert take(consumer) == 2
     assert committed(node, topic) == 1
+    assert caplog.text.count(f"has ended with events of {topic}-0") == 1
 
 
 def test_a_rebalance_waits_for_every_thread(

@@ -179,7 +179,9 @@ class Consumer(Configured[K, V]):
         running = self._core()
         with self._lock:
             if self._looping is not None and not self._looping.is_alive():
-                running.hand.give_back()  # its handler may have failed half way
+                kept = running.hand.give_back()  # its handler may have failed half way
+                if kept is not None:
+                    self._holders.tell_of_end(self._looping, kept)
             running.hand.finish()
             self._holders.release()
             self._looping = current_thread() if loops else None

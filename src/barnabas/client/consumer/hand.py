@@ -60,10 +60,11 @@ class Hand:
                 self._soon(self._engine.moved)
         self._touched.clear()
 
-    def give_back(self) -> None:
-        """The event that `one_by_one` gave last is not processed; see `Lease.give_back`."""
-        if self._piece is not None:
-            self._piece.lease.give_back(self._piece.token)
+    def give_back(self) -> Lease | None:
+        """The event that `one_by_one` gave last is not processed; its lease, if that can't hand it out
+        again. See `Lease.give_back`."""
+        piece = self._piece
+        return None if piece is None or piece.lease.give_back(piece.token) else piece.lease
 
     def check_owned(self) -> None:
         """Raises `CommitRefused` when something that was handed out is somebody else's by now."""

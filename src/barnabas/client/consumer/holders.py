@@ -12,7 +12,7 @@ _log = logging.getLogger("barnabas.client")
 
 
 class Holders:
-    """The threads that share a blocking consumer. Each method speaks for the thread that calls it.
+    """The threads that share a blocking consumer. A method that names none speaks for its caller.
 
     `moved` tells the core that something is out of a thread's hands; `commits`: there is a group.
     """
@@ -38,16 +38,21 @@ class Holders:
 
     def _release(self, thread: Thread, *, done: bool) -> None:
         for lease in self._held.pop(thread, ()):
-            if not done and self._commits and lease.token is not None and lease.abandoned is None:
-                _log.warning(
-                    "Thread %s has ended with events of %s-%d in its hands: commits stay in front"
-                    " of them. A thread that is done calls commit() before it ends.",
-                    thread.name,
-                    *lease.name,
-                )
+            if not done and lease.abandoned is None:
+                self.tell_of_end(thread, lease)
             lease.release(thread, done=done)
             if lease.token is None:
                 self._moved()
+
+    def tell_of_end(self, thread: Thread, lease: Lease) -> None:
+        """Say why commits of a partition stand still, where there are any."""
+        if self._commits and lease.token is not None:
+            _log.warning(
+                "Thread %s has ended with events of %s-%d in its hands: commits stay in front"
+                " of them. A thread that is done calls commit() before it ends.",
+                thread.name,
+                *lease.name,
+            )
 
     def check_owned(self) -> None:
         """Raises `CommitRefused` when something in its hands is somebody else's by now."""

@@ -188,15 +188,17 @@ class Lease:
             self._shut()
             self._handed = self._processed
 
-    def give_back(self, token: object) -> None:
+    def give_back(self, token: object) -> bool:
         """What it has not processed is handed out again. Where what was fetched under `token` is gone,
-        after a pause, it can't be: then no commit passes it."""
+        after a pause, it can't be: then no commit passes it, and this says False."""
         with self._lock:
             self._shut()
             if self.token is token:
                 self._handed = self._processed
             elif self._handed != self._processed:
                 self._abandon(self._processed)
+                return False
+            return True
 
     def _abandon(self, first: int) -> None:
         self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
