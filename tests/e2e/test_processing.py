@@ -6,6 +6,7 @@ import asyncio
 import re
 import threading
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -37,8 +38,10 @@ def topic(node: Served, request: pytest.FixtureRequest) -> str:
     return str(name)
 
 
-def test_coroutines_side_by_side_in_the_order_of_their_keys(node: Served, topic: str) -> None:
-    sent = send(node, topic, 300)
+def side_by_side(
+    node: Served, topic: str, count: int, concurrency: int, takes_s: Callable[[Event], float]
+) -> tuple[list[str], int]:
+    """What coroutines have handled, never two of one key at once, and how many were at work at most."""
     handled: list[str] = []
     at_work: set[str] = set()
     most = 0
@@ -52,17 +55,23 @@ def test_coroutines_side_by_side_in_the_order_of_their_keys(node: Served, topic:
                 assert key_of(value) not in at_work
                 at_work.add(key_of(value))
                 most = max(most, len(at_work))
-                await asyncio.sleep(0.001 * (event.offset % 3))
+                await asyncio.sleep(takes_s(event))
                 at_work.remove(key_of(value))
                 handled.append(value)
-                if len(handled) == 300:
+                if len(handled) == count:
                     consumer.stop_processing()
 
-            await consumer.process(handle, concurrency=20)
-            assert await committed(consumer, topic) == 300
+            await consumer.process(handle, concurrency=concurrency, retry=ONCE)
+            assert await committed(consumer, topic) == count
             assert await consumer.get_many(timeout_ms=0) == []
 
     asyncio.run(main())
+    return handled, most
+
+
+def test_coroutines_side_by_side_in_the_order_of_their_keys(node: Served, topic: str) -> None:
+    sent = send(node, topic, 300)
+    handled, most = side_by_side(node, topic, 300, 20, lambda event: 0.001 * (event.offset % 3))
     assert check_transformed(sent, [handled], str, key_of) == []
     assert 1 < most <= 7
 
@@ -73,29 +82,7 @@ def test_a_thousand_keys_of_one_partition_keep_their_order(node: Served, topic: 
     with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         keys = [key_of(value).encode() for value in sent]
         producer.send_many(topic, [value.encode() for value in sent], keys=keys, partition=0)
-    handled: list[str] = []
-    at_work: set[str] = set()
-    most = 0
-
-    async def main() -> None:
-        async with Consumer(topic, **settings(node, topic)) as consumer:
-
-            async def handle(event: Event) -> None:
-                nonlocal most
-                value = text(event)
-                assert key_of(value) not in at_work
-                at_work.add(key_of(value))
-                most = max(most, len(at_work))
-                await asyncio.sleep(0.02)
-                at_work.remove(key_of(value))
-                handled.append(value)
-                if len(handled) == len(sent):
-                    consumer.stop_processing()
-
-            await consumer.process(handle, concurrency=1_000, retry=ONCE)
-            assert await committed(consumer, topic) == len(sent)
-
-    asyncio.run(main())
+    handled, most = side_by_side(node, topic, len(sent), 1_000, lambda _event: 0.02)
     assert check_transformed([sent], [handled], str, key_of) == []
     assert most > 1
 
