@@ -89,7 +89,7 @@ def header_column(headers: Sequence[Any]) -> HeaderColumn:
     """The headers of each record, as they are kept. Raises as `as_headers`."""
     rows = headers if isinstance(headers, list | tuple) else list(headers)
     places = list(compress(count(), rows))
-    some = [rows[place] for place in places]
+    some = list(filter(None, rows))
     numbered = _numbered(some)
     if numbered is None:  # a dict or a list
         some = [tuple(_pairs(each)) for each in some]
@@ -107,6 +107,9 @@ def _numbered(rows: list[Any]) -> tuple[list[int], list[Any]] | None:
     """Which of the different rows each is, and these; None where one has no hash."""
     numbers: dict[Any, int] = {}
     try:
+        if rows and rows.count(rows[0]) == len(rows):  # far faster than their hashes
+            hash(rows[0])
+            return [0] * len(rows), rows[:1]
         return [numbers.setdefault(each, len(numbers)) for each in rows], list(numbers)
     except (TypeError, ValueError):  # ValueError: a view of bytes that may change
         return None
