@@ -32,7 +32,7 @@ PROMPT = {
 """A group does not wait for members that may come: nothing is measured there but the wait."""
 IDLE_SECONDS = 10.0
 STARTS = 5
-CLIENT_ROUNDS = 3
+CLIENT_ROUNDS = 5
 MEGABYTE = 1e6
 VALIDATED = Figure("validation=full: produce 100 B", "events/s", 0)
 STARTED = Figure("start to first answer", "s", 0.25, smaller_is_better=True)

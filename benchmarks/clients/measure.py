@@ -6,11 +6,13 @@ import json
 import statistics
 import subprocess
 import sys
+import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
+from random import Random
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -27,6 +29,8 @@ READ_EVENTS = 2 * EVENTS
 """More, because a client has read ahead when its first events arrive and the clock starts."""
 LATENCY_EVENTS = 1_000
 MEMORY_EVENTS = 160_000
+DELETING_S = 0.1
+"""The node frees the files of a deleted topic after its answer: not on the next client's time."""
 SLOWER = {
     "barnabas send": 4,
     "barnabas async for": 2,
@@ -93,7 +97,9 @@ def _rounds(
     job: Callable[[Worker, str, Place], Figures],
 ) -> Samples:
     """In each round one scene after the other, and in it all clients, so that what is compared meets
-    the same mood of the machine. The order changes from round to round; one before is to warm up."""
+    the same mood of the machine. The order is drawn each time, so that none always follows the same one.
+    One round before is to warm up."""
+    chance = Random(1)
     seen: dict[tuple[Scene | None, str], list[Figures]] = defaultdict(list)
     with ExitStack() as stack:
         workers = {
@@ -101,7 +107,7 @@ def _rounds(
             for client in module.CLIENTS
         }
         for number, scene in product(range(rounds + 1), scenes):
-            for client in list(workers) if number % 2 else reversed(workers):
+            for client in chance.sample(list(workers), len(workers)):
                 figures = job(workers[client], client, scene)
                 if number > 0:
                     seen[scene, client].append(figures)
@@ -118,6 +124,7 @@ def producers(target: Target, events: int, rounds: int) -> Samples:
         topic = target.topic(scene.partitions, PAGE_CACHE)
         found = worker.work(target.node.address, topic.name, scene, _share(client, events))
         target.drop(topic)
+        time.sleep(DELETING_S)
         return found
 
     return _rounds(producing, rounds, SCENES, job)

@@ -34,6 +34,8 @@ async def producer(address: str, topic: str, events: int, meter: Meter) -> None:
 
 async def consumer(address: str, topic: str, events: int, meter: Meter) -> None:
     """Reads what `producer` has sent, after a pause."""
+    import numpy  # noqa: F401 (its code is no memory for records, as with `producer`)
+
     from barnabas import Consumer
 
     settings = {

@@ -111,7 +111,7 @@ def write(samples: Samples, rounds: int, say: Callable[[str], None]) -> None:
 Written on {today} for {measured()} (`make bench ARGS=--clients` writes this section alone): one node of
 ours in page-cache mode for all clients, in one run on
 {machine()}; the node ran on the same cores.
-Medians of alternating rounds ({rounds}). Each client has one process and its best settings: acks=all,
+Medians of {rounds} rounds in changing order. Each client has one process and its best settings: acks=all,
 idempotent, batches of {BATCH_BYTES >> 10} KiB, linger {LINGER_MS} ms, uvloop where it runs on asyncio. One event in ten has a
 header; lz4 halves the values.
 
