@@ -249,8 +249,8 @@ class Transport(Protocol):
         """What this client sends next may wait for what others send (`host/giving_way.py`)."""
 
     def expect(self, n: int) -> None:
-        """Less than `n` bytes are of no use: wait for so many before delivering any, where the platform
-        can. Until it is called again; 1 at first."""
+        """Less than `n` bytes are of no use: wait for so many before delivering any, as far as the
+        platform can. Until it is called again; 1 at first."""
 
     def unacknowledged(self) -> int:
         """Bytes written that the other side's kernel has not, as far as this one tells: next to none

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.planted.bug import Bug
 
 CORE = "tests/unit/client/producer/test_core.py::"
+FRAMES = "tests/unit/wire/test_frames.py::"
 SENDER = "tests/unit/client/producer/test_sender.py::"
 SORTING = "tests/unit/client/producer/test_sorting.py::"
 SPLIT = "tests/unit/client/producer/test_splitting.py::"
@@ -76,6 +77,14 @@ BUGS = (
         "            if sorting.piles:\n                sorting.sort(topic)\n",
         "",
         (SORTING + "test_every_way_to_send_keeps_its_place_among_them",),
+    ),
+    Bug(
+        "a response in another's memory",
+        "Fetched records are overwritten while they wait for the application.",
+        "wire/spares.py",
+        "                memory.pop()\n",
+        "                memory[-1] = 0\n",
+        (FRAMES + "test_no_frame_changes_while_any_part_of_it_is_looked_at",),
     ),
     Bug(
         "the same memory twice",

@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 from barnabas.records.compression import Codec
 
+PARTITION_FETCH_BYTES = 1_048_576
+"""Kafka's default of max.partition.fetch.bytes."""
+
 
 @dataclass(frozen=True, slots=True)
 class ClientConfig:
@@ -74,7 +77,9 @@ class FetchConfig:
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500
     fetch_max_bytes: int = 50 * 1024 * 1024
-    max_partition_fetch_bytes: int = 1_048_576
+    max_partition_fetch_bytes: int = PARTITION_FETCH_BYTES
+    shared_fetch_bytes: int = 0
+    """Few partitions may each bring more than that: together so much."""
     read_committed: bool = False
     max_inflated_batch_bytes: int = 256 * 1024 * 1024
     """Refuse a compressed batch that inflates beyond this."""

@@ -21,6 +21,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
+from barnabas.wire.spares import Spares
 
 Response = TypeVar("Response", bound=Message)
 Callback = Callable[[Message | None, Exception | None], None]
@@ -59,6 +60,7 @@ class Connection:
         self._buffer = memoryview(bytearray(RECEIVE_BUFFER_BYTES))
         self._in_place = False
         """The next bytes go to where the response stays."""
+        self._expected = 1
         self._transport: Transport | None = None
         self._error: ClientError | None = None
         self._choked = False
@@ -127,6 +129,10 @@ class Connection:
     def outstanding(self) -> int:
         """How many requests wait for their response."""
         return self._exchange.outstanding
+
+    def use_spares(self, spares: Spares) -> None:
+        """Large responses take their memory from there from now on."""
+        self._exchange.frames.spares = spares
 
     def supports(self, request: type[Message]) -> bool:
         """Whether the node knows this API."""
@@ -259,7 +265,7 @@ class Connection:
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 (the shape of ports.StreamProtocol)
         """Memory for the next bytes."""
-        space = self._exchange.space()
+        space = self._exchange.frames.space()
         self._in_place = space is not None
         return self._buffer if space is None else space
 
@@ -273,6 +279,7 @@ class Connection:
         except ProtocolError as error:
             self._broken(error)
             return
+        self._expect(max(self._exchange.frames.missing, 1))
         for call, message in replies:
             call.timer.cancel()
             throttle_ms: int = getattr(message, "throttle_time_ms", 0)  # a few have no such field
@@ -281,6 +288,12 @@ class Connection:
             call.callback(message, None)
         if self._exchange.broken is not None:
             self._broken(self._exchange.broken)
+
+    def _expect(self, nbytes: int) -> None:
+        """Each piece of a large response would take Python's lock from the application twice."""
+        if nbytes != self._expected and self._transport is not None:
+            self._expected = nbytes
+            self._transport.expect(nbytes)
 
     def _broken(self, error: ProtocolError) -> None:
         self._fail(BrokeProtocol(f"{self.host}:{self.port} broke the protocol: {error}"))

@@ -46,7 +46,7 @@ class Exchange(Generic[Token]):
         resize: Callable[[bytearray, int], object] | None = None,
     ) -> None:
         self._client_id = client_id
-        self._frames = FrameReader(max_response_bytes, resize)
+        self.frames = FrameReader(max_response_bytes, resize)
         self._pending: deque[_Pending] = deque()
         self._next_id = 0
         self._node_versions: dict[int, tuple[int, int]] | None = None
@@ -106,13 +106,9 @@ class Exchange(Generic[Token]):
             )
         return buffers
 
-    def space(self) -> memoryview | None:
-        """Where the rest of a large response may be read to; tell `filled` then. Else None."""
-        return self._frames.space()
-
     def filled(self, nbytes: int) -> list[tuple[Token, Message]]:
-        """So many bytes are in `space`. Raises `ProtocolError` when the node breaks the rules."""
-        return list(map(self._reply, self._frames.filled(nbytes)))
+        """So many bytes are in `frames.space`. Raises `ProtocolError` when the node breaks the rules."""
+        return list(map(self._reply, self.frames.filled(nbytes)))
 
     def receive(self, data: Buffer) -> list[tuple[Token, Message]]:
         """Responses that `data` completes. Raises `ProtocolError` when the node breaks the rules.
@@ -121,11 +117,11 @@ class Exchange(Generic[Token]):
         """
         replies: list[tuple[Token, Message]] = []
         try:
-            frames = self._frames.feed(data)
+            frames = self.frames.feed(data)
             for frame in frames:
                 replies.append(self._reply(frame))
             if frames:
-                self._frames.feed(b"")  # raises if a bad size is next
+                self.frames.feed(b"")  # raises if a bad size is next
         except ProtocolError as error:
             if not replies:
                 raise

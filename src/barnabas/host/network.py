@@ -37,6 +37,8 @@ from barnabas.ports import Buffer, Patience, Span, StreamProtocol
 
 _IPV4_MAPPED = "::ffff:"
 _INT: Final = Struct("i")
+_ALWAYS_FITS: Final = 4096
+"""Bytes, into the receive buffer of a socket."""
 
 
 def _address(raw: Any) -> tuple[str, int]:
@@ -118,6 +120,8 @@ class StreamTransport:
         if self._descriptor >= 0:
             sock = self._transport.get_extra_info("socket")
             with suppress(OSError):  # macOS: the client is gone
+                if n > _ALWAYS_FITS:  # a kernel that makes no room for more would wait for ever
+                    n = min(n, sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) // 4)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, n)
 
     def unacknowledged(self) -> int:

@@ -11,11 +11,12 @@ from typing import Final
 
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.primitives import Buffer
+from barnabas.wire.spares import Spares
 
 LARGE_BYTES: Final = 64 * 1024
 """When so much of a frame has arrived, and it is not whole, the rest is read to where it stays."""
 ROOM_BYTES: Final = 1 << 20
-"""What is allocated for that at first; twice as much as is there from then on."""
+"""What is allocated for that at first; from then on twice as much as is there, or as the last one had."""
 
 
 class FrameReader:
@@ -25,7 +26,7 @@ class FrameReader:
     has arrived, and little for what a size promises. `resize`: as `ports.Machine.resize`.
     """
 
-    __slots__ = ("_free", "_max_size", "_resize", "_rest")
+    __slots__ = ("_free", "_last", "_max_size", "_resize", "_rest", "spares")
 
     def __init__(
         self, max_size: int, resize: Callable[[bytearray, int], object] | None = None
@@ -35,11 +36,21 @@ class FrameReader:
         self._rest = bytearray()
         self._free = 0
         """Bytes at the end of `_rest` that have not arrived."""
+        self._last = 0
+        """Bytes of the last large frame."""
+        self.spares: Spares | None = None
+        """Where large frames get their memory from, and leave it."""
 
     @property
     def pending(self) -> int:
         """Bytes of a frame that is not whole yet."""
         return len(self._rest) - self._free
+
+    @property
+    def missing(self) -> int:
+        """Bytes that a large frame lacks; 0 when there is none."""
+        have = self.pending
+        return 0 if have < LARGE_BYTES else 4 + self._size(self._rest, 0) - have
 
     def space(self) -> memoryview | None:
         """Where the next bytes may be read to, so that they need not be copied; tell `filled` then.
@@ -50,7 +61,11 @@ class FrameReader:
         if self._resize is None or have < LARGE_BYTES:
             return None
         if not self._free:
-            size = min(4 + self._size(rest, 0), max(2 * have, ROOM_BYTES))
+            size = min(4 + self._size(rest, 0), max(2 * have, 2 * self._last, ROOM_BYTES))
+            spare = None if self.spares is None or have >= ROOM_BYTES else self.spares.take()
+            if spare is not None:
+                spare[:have] = rest
+                self._rest = rest = spare
             self._resize(rest, size)
             self._free = size - have
         return memoryview(rest)[have:]
@@ -61,7 +76,9 @@ class FrameReader:
         whole = self._rest
         if self._free or len(whole) < 4 + self._size(whole, 0):
             return []
-        self._rest = bytearray()
+        self._rest, self._last = bytearray(), len(whole)
+        if self.spares is not None:
+            self.spares.lent(whole)
         return [memoryview(whole).toreadonly()[4:]]
 
     def feed(self, data: Buffer) -> list[memoryview]:

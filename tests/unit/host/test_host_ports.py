@@ -157,6 +157,25 @@ def test_bytes_come_together_when_they_are_expected_so(
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
+def test_who_expects_more_than_a_socket_holds_gets_it_in_parts(
+    factory: Callable[[], asyncio.AbstractEventLoop],
+) -> None:
+    async def main() -> None:
+        network = Tidy(HostNetwork(asyncio.get_running_loop()))
+        far, near = Recorder(), Recorder()
+        listener = await network.listen("127.0.0.1", 0, far.itself)
+        await network.connect("127.0.0.1", listener.address[1], near.itself)
+        await far.until(lambda me: bool(me.calls))
+        near.transport.expect(1 << 30)
+        far.transport.write(bytes(1 << 20))
+        await near.until(lambda me: bool(me.received))
+        await network.close()
+
+    with asyncio.Runner(loop_factory=factory) as runner:
+        runner.run(main())
+
+
+@pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
 def test_bytes_of_files_keep_their_place_among_others(
     factory: Callable[[], asyncio.AbstractEventLoop], tmp_path: Path
 ) -> None:

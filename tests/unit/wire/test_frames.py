@@ -9,6 +9,7 @@ import pytest
 from barnabas.host.memory import resize
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.frames import LARGE_BYTES, ROOM_BYTES, FrameReader
+from barnabas.wire.spares import Spares
 
 STREAM = b"\0\0\0\3abc" + b"\0\0\0\0" + b"\0\0\0\2de"
 
@@ -91,3 +92,60 @@ def test_a_promise_of_much_takes_little_memory() -> None:
     space = reader.space()
     assert space is not None
     assert len(space) < ROOM_BYTES
+
+
+def arrive(reader: FrameReader, content: bytes) -> memoryview:
+    """A large frame, as a connection reads it; meanwhile the reader knows what it lacks."""
+    rest = memoryview(len(content).to_bytes(4, "big") + content)
+    frames, rest = reader.feed(rest[:LARGE_BYTES]), rest[LARGE_BYTES:]
+    while (space := reader.space()) is not None:
+        assert reader.missing == len(rest)
+        count = min(len(space), 300_000)
+        space[:count], rest = rest[:count], rest[count:]
+        del space
+        frames += reader.filled(count)
+    assert (reader.missing, len(rest)) == (0, 0)
+    (frame,) = frames
+    return frame
+
+
+def with_spares() -> FrameReader:
+    reader = FrameReader(1 << 24, resize)
+    reader.spares = Spares()
+    return reader
+
+
+@pytest.mark.parametrize("sizes", [(100_000, 3_000_000), (3_000_000, 70_000), (500_000, 500_000)])
+def test_a_large_frame_takes_the_memory_of_one_that_is_done_with(sizes: tuple[int, int]) -> None:
+    reader, (first, second) = with_spares(), map(Random(1).randbytes, sizes)
+    memory = arrive(reader, first).obj
+    frame = arrive(reader, second)
+    assert frame.obj is memory
+    assert frame == second
+
+
+def test_no_frame_changes_while_any_part_of_it_is_looked_at() -> None:
+    reader, chance = with_spares(), Random(2)
+    held: list[tuple[memoryview, bytes]] = []
+    for _ in range(100):
+        content = chance.randbytes(chance.randrange(LARGE_BYTES, 4 * LARGE_BYTES))
+        held.append((arrive(reader, content)[10:20], content[10:20]))
+        assert all(part == was for part, was in held)
+        held = [each for each in held if chance.random() < 0.9]
+
+
+def test_spares_that_the_next_frame_does_not_need_are_let_go() -> None:
+    spares = Spares()
+    for _ in range(3):
+        spares.lent(bytearray(10))
+    assert spares.take() is not None
+    assert spares.take() is None
+
+
+def test_a_promise_is_believed_as_far_as_the_last_one_was_kept() -> None:
+    reader = FrameReader(2**31 - 1, resize)
+    arrive(reader, bytes(2 * ROOM_BYTES))
+    reader.feed(b"\x7f\xff\xff\xff" + bytes(LARGE_BYTES))
+    space = reader.space()
+    assert space is not None
+    assert 3 * ROOM_BYTES < len(space) < 4 * ROOM_BYTES

@@ -59,15 +59,15 @@ def _parsed(name: str, kind: str, value: object) -> object:
     if name in _LISTS:
         parts: Iterable[object] = value.split(",") if isinstance(value, str) else _items(value)
         return tuple(str(part).strip() for part in parts)
-    if kind == "int":
+    if value is None and kind.endswith("None"):
+        return None
+    if kind.startswith("int"):
         return _number(name, value)
     if kind == "bool":
         text = str(value).lower()
         if text not in _BOOLEANS:
             raise ValueError(f"{name}: {value!r} is neither true nor false")
         return _BOOLEANS[text]
-    if value is None and kind.endswith("None"):
-        return None
     if not isinstance(value, str):
         raise ValueError(f"{name}: {value!r} is no text")
     return value

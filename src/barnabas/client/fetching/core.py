@@ -213,6 +213,12 @@ class FetchCore:
             and name not in self.out_of_range
         ]
 
+    @property
+    def partition_bytes(self) -> int:
+        """How much to ask for of one partition."""
+        share = self._config.shared_fetch_bytes // max(len(self._assigned), 1)
+        return max(self._config.max_partition_fetch_bytes, share)
+
     def waiting(self, now: int) -> bool:
         """Whether a partition is left alone for a while only."""
         return any(

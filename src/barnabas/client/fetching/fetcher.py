@@ -16,6 +16,7 @@ from barnabas.client.fetching.core import NO_EPOCH, FetchCore, FetchedRecords, T
 from barnabas.client.fetching.session import FetchSession
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.frames import LARGE_BYTES
 from barnabas.wire.message import Message
 from barnabas.wire.messages.fetch_request import (
     FetchPartition,
@@ -24,6 +25,7 @@ from barnabas.wire.messages.fetch_request import (
     ForgottenTopic,
 )
 from barnabas.wire.messages.fetch_response import FetchResponse, PartitionData
+from barnabas.wire.spares import Spares
 from barnabas.wire.uuids import ZERO
 
 _SESSION_ERRORS = frozenset(
@@ -69,6 +71,7 @@ class Fetcher:
         self._news = asyncio.Event()
         self._notify = self._news.set if on_news is None else on_news
         self._sessions: dict[int, FetchSession] = {}
+        self._spares = Spares()
         self._next: Timer | None = None
         self._closed = False
 
@@ -89,6 +92,7 @@ class Fetcher:
         if self._next is not None:
             self._next.cancel()
         self.core.assign({})
+        self._spares.clear()
         chores = list(self._chores.values())
         for chore in chores:
             chore.cancel()
@@ -222,6 +226,7 @@ class Fetcher:
         wait = self._config.fetch_max_wait_ms
         if self.core.has_data:
             wait = min(wait, BESIDE_DATA_MS)
+        connection.use_spares(self._spares)
         try:
             connection.send(
                 self._request(connection, node, asked, wait),
@@ -244,6 +249,7 @@ class Fetcher:
             session = self._sessions[node] = FetchSession(enabled=config.sessions)
         mentioned = session.request(asked, ids)
         epochs = connection.version(FetchRequest) >= EPOCHS_FROM
+        partition_bytes = self.core.partition_bytes
         topics: dict[str, FetchTopic] = {}
         for name in mentioned.partitions:
             topic, partition = name
@@ -255,7 +261,7 @@ class Fetcher:
                     partition=partition,
                     fetch_offset=asked[name],
                     last_fetched_epoch=self.core.epoch(name) if epochs else NO_EPOCH,
-                    partition_max_bytes=config.max_partition_fetch_bytes,
+                    partition_max_bytes=partition_bytes,
                 )
             )
         return FetchRequest(
@@ -298,6 +304,8 @@ class Fetcher:
             return
         self._busy.discard(node)
         trouble = self._take(asked, told)
+        if sum(len(data.records or b"") for data in told.values()) < LARGE_BYTES:
+            self._spares.clear()
         if trouble:
             self._cluster.troubles.again(_fetch_from(node), trouble)
         else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from barnabas.client.config import FetchConfig
+from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchCore, Lost
 from barnabas.records.builder import build_batch
@@ -300,3 +301,22 @@ def test_a_replica_that_does_not_answer_is_left() -> None:
     sent_to(fetch, 2)
     fetch.postpone([T0], 500)
     assert fetch.replica(T0, 500) == -1
+
+
+@pytest.mark.parametrize(
+    ("given", "partitions", "asked"),
+    [
+        ({}, 1, 4 << 20),
+        ({}, 2, 2 << 20),
+        ({}, 100, 1 << 20),
+        ({"prefetch.bytes": 1_000}, 1, 1 << 20),
+        ({"max.partition.fetch.bytes": "1048576"}, 1, 1 << 20),
+        ({"max.partition.fetch.bytes": 300}, 1, 300),
+    ],
+)
+def test_few_partitions_bring_more_each_unless_a_bound_was_given(
+    given: dict[str, object], partitions: int, asked: int
+) -> None:
+    fetch = FetchCore(consumer_settings(given, {}).config.fetching())
+    fetch.assign({("t", index): 0 for index in range(partitions)})
+    assert fetch.partition_bytes == asked
