@@ -279,7 +279,8 @@ class Connection:
         except ProtocolError as error:
             self._broken(error)
             return
-        self._expect(max(self._exchange.frames.missing, 1))
+        if self._exchange.broken is None:  # else what follows has no size
+            self._expect(max(self._exchange.frames.missing, 1))
         for call, message in replies:
             call.timer.cancel()
             throttle_ms: int = getattr(message, "throttle_time_ms", 0)  # a few have no such field

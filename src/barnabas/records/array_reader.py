@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings, of_one_size
+from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings, windows
 from barnabas.records.record import MIN_RECORD_SIZE, CorruptRecord, Headers, decode_headers
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.primitives import Buffer, read_uvarint
@@ -64,7 +64,8 @@ class Field(NamedTuple):
         np.cumsum(sizes, out=places[1:])
         strings, total = Strings(np.frombuffer(data, np.uint8), self.starts, sizes), int(places[-1])
         if total and total == int(sizes.max()) * len(sizes):  # all of one size: one copy, not two
-            return np.ascontiguousarray(of_one_size(strings, int(sizes[0]))).view(np.uint8), places
+            size = int(sizes[0])
+            return windows(strings.data, f"V{size}", size)[self.starts].view(np.uint8), places
         out = np.empty(total, np.uint8)
         copy_strings(strings, out, places[:-1])
         return out, places

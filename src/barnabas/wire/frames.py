@@ -23,7 +23,8 @@ class FrameReader:
     """Collects bytes until frames are whole.
 
     `max_size` bounds one frame, in bytes, without its four bytes of size. Memory is taken for what
-    has arrived, and little for what a size promises. `resize`: as `ports.Machine.resize`.
+    has arrived; for what a size promises, little, or twice what the last large frame had. `resize`: as
+    `ports.Machine.resize`.
     """
 
     __slots__ = ("_free", "_last", "_max_size", "_resize", "_rest", "spares")
@@ -48,7 +49,7 @@ class FrameReader:
 
     @property
     def missing(self) -> int:
-        """Bytes that a large frame lacks; 0 when there is none."""
+        """Bytes that a large frame lacks; 0 when there is none. Raises as `feed`."""
         have = self.pending
         return 0 if have < LARGE_BYTES else 4 + self._size(self._rest, 0) - have
 

@@ -26,6 +26,10 @@ class Spares:
     def __init__(self) -> None:
         self._lent: deque[bytearray] = deque(maxlen=MOST_LENT)
 
+    def __len__(self) -> int:
+        """How many frames it holds the memory of."""
+        return len(self._lent)
+
     def lent(self, memory: bytearray) -> None:
         """Views of it (not empty) were handed out, and nothing but views."""
         if _TELLS:
@@ -45,5 +49,5 @@ class Spares:
         return found
 
     def clear(self) -> None:
-        """No large frame is near: each is freed with its last view."""
+        """Each is freed with its last view."""
         self._lent.clear()

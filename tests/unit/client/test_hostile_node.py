@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from barnabas.client.config import ClientConfig
+from barnabas.client.connection import Connection
 from barnabas.client.exchange import Exchange
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.headers import response_frame
@@ -93,3 +97,17 @@ def test_every_byte_replaced(name: str, byte: int) -> None:
 @given(st.sampled_from(sorted(CASES)), st.binary(max_size=200))
 def test_noise(name: str, noise: bytes) -> None:
     receive(name, bytes(4) + noise)
+
+
+@pytest.mark.parametrize("noise", [100, 70_000])
+def test_a_response_in_front_of_a_bad_size_is_delivered(noise: int) -> None:
+    """Else nobody would ever call back: it is no longer among those that fail with the connection."""
+    request, response, version = CASES["Metadata"]
+    connection, told = Connection(Mock(), ClientConfig(), "h", 1), Mock()
+    connection.connection_made(Mock())
+    connection.send(request, type(response), told, version=version)
+    data = response_frame(response, version, 0) + b"\xff" * noise
+    connection.get_buffer(-1)[: len(data)] = data
+    connection.buffer_updated(len(data))
+    told.assert_called_once_with(response, None)
+    assert connection.closed

@@ -9,6 +9,9 @@ from barnabas.client.membership.assignors import ASSIGNORS
 from barnabas.client.membership.events import GroupConfig
 from barnabas.config.values import reset_duration_ms
 
+SHARED_FETCH_BYTES = 4 << 20
+"""Or a quarter of prefetch.bytes, where that is less."""
+
 
 @dataclass(frozen=True, slots=True)
 class ConsumerConfig:
@@ -38,7 +41,7 @@ class ConsumerConfig:
     fetch_max_wait_ms: int = 500
     fetch_max_bytes: int = 50 * 1024 * 1024
     max_partition_fetch_bytes: int | None = None
-    """None: Kafka's 1 MiB, or more where few partitions share a quarter of `prefetch_bytes`. An answer
+    """None: Kafka's 1 MiB, or more where few partitions share `SHARED_FETCH_BYTES`. An answer
     costs as much Python as a megabyte of large records does."""
     max_poll_records: int = 500
     prefetch_bytes: int = 16 * 1024 * 1024
@@ -76,12 +79,13 @@ class ConsumerConfig:
     def fetching(self) -> FetchConfig:
         """What the fetcher needs of it."""
         given = self.max_partition_fetch_bytes
+        shared = min(self.prefetch_bytes // 4, SHARED_FETCH_BYTES)
         return FetchConfig(
             fetch_min_bytes=self.fetch_min_bytes,
             fetch_max_wait_ms=self.fetch_max_wait_ms,
             fetch_max_bytes=self.fetch_max_bytes,
             max_partition_fetch_bytes=PARTITION_FETCH_BYTES if given is None else given,
-            shared_fetch_bytes=self.prefetch_bytes // 4 if given is None else 0,
+            shared_fetch_bytes=shared if given is None else 0,
             read_committed=self.read_committed,
             max_inflated_batch_bytes=self.max_inflated_batch_bytes,
             client_rack=self.client_rack,

@@ -16,7 +16,6 @@ from barnabas.client.fetching.core import NO_EPOCH, FetchCore, FetchedRecords, T
 from barnabas.client.fetching.session import FetchSession
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.frames import LARGE_BYTES
 from barnabas.wire.message import Message
 from barnabas.wire.messages.fetch_request import (
     FetchPartition,
@@ -44,6 +43,8 @@ LITTLE_BYTES = 16 * 1024
 lock."""
 LITTLE_MS = 1
 """How long that request waits at most; it is made at once when the application asks for more."""
+SPARES_MS = 1_000
+"""How long the memory of large responses is kept for the next ones."""
 EPOCHS_FROM = 12
 """The version of Fetch from which on a leader compares its log with what was read."""
 Asked = dict[TopicPartition, int]
@@ -72,6 +73,7 @@ class Fetcher:
         self._notify = self._news.set if on_news is None else on_news
         self._sessions: dict[int, FetchSession] = {}
         self._spares = Spares()
+        self._spares_end: Timer | None = None
         self._next: Timer | None = None
         self._closed = False
 
@@ -92,7 +94,7 @@ class Fetcher:
         if self._next is not None:
             self._next.cancel()
         self.core.assign({})
-        self._spares.clear()
+        self._free_spares()
         chores = list(self._chores.values())
         for chore in chores:
             chore.cancel()
@@ -282,6 +284,8 @@ class Fetcher:
     def _answered(
         self, node: int, asked: Asked, response: Message | None, error: Exception | None
     ) -> None:
+        if self._spares and self._spares_end is None:
+            self._spares_end = self._clock.call_later(SPARES_MS, self._free_spares)
         session = self._sessions[node]
         if not isinstance(response, FetchResponse):
             if isinstance(error, BrokeProtocol):  # not what passes by itself
@@ -304,13 +308,17 @@ class Fetcher:
             return
         self._busy.discard(node)
         trouble = self._take(asked, told)
-        if sum(len(data.records or b"") for data in told.values()) < LARGE_BYTES:
-            self._spares.clear()
         if trouble:
             self._cluster.troubles.again(_fetch_from(node), trouble)
         else:
             self._cluster.troubles.over(_fetch_from(node))
         self._notify()
+
+    def _free_spares(self) -> None:
+        if self._spares_end is not None:
+            self._spares_end.cancel()
+            self._spares_end = None
+        self._spares.clear()
 
     def _told(self, response: FetchResponse) -> dict[TopicPartition, PartitionData]:
         """What is said about partitions, by their names; the nodes that are named are known now."""

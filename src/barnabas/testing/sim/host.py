@@ -160,7 +160,7 @@ class SimMachine:
 
     def resize(self, data: bytearray, size: int) -> None:
         """Zeros, which are what a seed gives again."""
-        data += bytes(size - len(data))
+        data[size:] = bytes(max(size - len(data), 0))
 
     def loop_cpu_ns(self) -> int:
         """Code takes no virtual time."""

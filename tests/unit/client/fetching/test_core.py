@@ -307,6 +307,7 @@ def test_a_replica_that_does_not_answer_is_left() -> None:
     ("given", "partitions", "asked"),
     [
         ({}, 1, 4 << 20),
+        ({"prefetch.bytes": 1 << 30}, 1, 4 << 20),
         ({}, 2, 2 << 20),
         ({}, 100, 1 << 20),
         ({"prefetch.bytes": 1_000}, 1, 1 << 20),

@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
-from barnabas.client.fetching.fetcher import Fetcher
+from barnabas.client.fetching.fetcher import SPARES_MS, Fetcher
 from barnabas.records.builder import build_batch
 from barnabas.testing.sim import SimWorld
 from barnabas.wire.errors import ErrorCode
@@ -218,5 +218,43 @@ def test_a_partition_at_its_end_does_not_hold_up_others() -> None:
             for _ in range(1 + events):
                 assert await value(fetcher) == b"x"
             assert s.now - before < 60_000  # virtual
+
+    calm(scenario)
+
+
+def test_large_responses_take_the_memory_of_earlier_ones_for_a_while() -> None:
+    """Each is smaller than the one before, and the last is small: nobody waits for more of it."""
+    values = [bytes([size]) * size * 100_000 for size in (8, 6, 4, 2)] + [b"small"]
+
+    async def scenario(s: Session) -> None:
+        await s.create("t", 1)
+        async with (
+            Cluster(s.host.ports, [(s.node.host.address, NODE_PORT)]) as cluster,
+            Fetcher(cluster) as fetcher,
+        ):
+            await fetcher.assign({T0: 0})
+            for sent in values:
+                await s.produce("t", s.batch(sent))
+                assert await value(fetcher) == sent
+                assert len(fetcher._spares) == 1
+            await s.host.ports.clock.sleep(SPARES_MS)
+            assert not fetcher._spares
+
+    calm(scenario)
+
+
+def test_a_partition_alone_is_asked_for_all_that_is_shared() -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t", 1)
+        for _ in range(10):
+            await s.produce("t", s.batch(bytes(200)))
+        config = FetchConfig(max_partition_fetch_bytes=300, shared_fetch_bytes=10_000)
+        async with (
+            Cluster(s.host.ports, [(s.node.host.address, NODE_PORT)]) as cluster,
+            Fetcher(cluster, config) as fetcher,
+        ):
+            await fetcher.assign({T0: 0})
+            await value(fetcher)
+            assert sum(1 for _ in iter(fetcher.core.take, None)) == 9
 
     calm(scenario)
