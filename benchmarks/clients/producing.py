@@ -19,6 +19,8 @@ SOME = 500
 """Events between two looks at the loop, where the program has to look."""
 FIRST = b"first"
 WAIT_S = 60
+_COLUMNS: dict[int, object] = {}
+"""By the `id` of their lists, which stay as long as the process."""
 
 
 def settings(load: Load) -> dict[str, object]:
@@ -81,11 +83,15 @@ async def barnabas_send_columns(load: Load, meter: Meter) -> None:
 
 
 def _column(strings: list[bytes]) -> Any:
+    """Made once, as the lists are: to take and free 125 MB slows down the run that follows."""
     import numpy  # noqa: F401 (who has columns has it)
 
     from barnabas import Column
 
-    return Column(b"".join(strings), array("q", accumulate(map(len, strings), initial=0)))
+    if id(strings) not in _COLUMNS:
+        offsets = array("q", accumulate(map(len, strings), initial=0))
+        _COLUMNS[id(strings)] = Column(b"".join(strings), offsets)
+    return _COLUMNS[id(strings)]
 
 
 def confluent(load: Load, meter: Meter) -> None:
