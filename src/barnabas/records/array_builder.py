@@ -6,7 +6,6 @@ is one call of numpy for all records, so that a record costs some 100 ns whateve
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -43,23 +42,23 @@ class Strings(NamedTuple):
 
 
 class Objects(NamedTuple):
-    """Byte strings that are objects of Python: which of `each`, and its length."""
+    """Byte strings that are objects of Python: `each` of them, and its length."""
 
-    each: Sequence[bytes]
-    places: Integers
+    each: NDArray[np.object_]
     sizes: Integers
 
     def pick(self, places: Integers) -> Objects:
         """Those at these places."""
-        return Objects(self.each, self.places[places], self.sizes[places])
+        return Objects(self.each[places], self.sizes[places])
 
     def part(self, start: int, end: int) -> Objects:
         """Those from `start` to `end`."""
-        return Objects(self.each, self.places[start:end], self.sizes[start:end])
+        return Objects(self.each[start:end], self.sizes[start:end])
 
     def buffers(self) -> list[Buffer]:
         """Each of them."""
-        return list(map(self.each.__getitem__, self.places.tolist()))
+        found: list[Buffer] = self.each.tolist()
+        return found
 
 
 def encode_arrays(

@@ -7,7 +7,6 @@ tables and is joined in one pass that runs in C, so that a record costs some 100
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
 from struct import Struct
 from typing import Any, Final, TypeAlias
 
@@ -167,16 +166,6 @@ def _any(
         if value is not None:
             parts.append(value)
         parts.append(tail)
-
-
-def interleaved(
-    around: bytes, start: int, places: list[int], values: Sequence[Buffer], end: int
-) -> list[Buffer]:
-    """What stands in `around` from `start` to `end`, with each value at its place."""
-    parts: list[Buffer] = [b""] * (2 * len(places) + 1)
-    parts[::2] = [around[low:high] for low, high in pairwise([start, *places, end])]
-    parts[1::2] = values
-    return parts
 
 
 def encode_headers(headers: Headers) -> bytes:

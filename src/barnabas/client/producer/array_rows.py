@@ -7,7 +7,7 @@ each key and value, this does with none.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -24,7 +24,8 @@ from barnabas.records.array_builder import (
     of_one_size,
     windows,
 )
-from barnabas.records.column_builder import encode_headers, interleaved
+from barnabas.records.array_reader import Field
+from barnabas.records.column_builder import encode_headers
 
 ARRAY_RECORDS: Final = 32_768
 ARRAY_BYTES: Final = 4 << 20
@@ -220,16 +221,18 @@ class ArrayRows:
                 begin = end
         else:
             out, places, ends_at = encode_around(values.sizes, self._keys, deltas, times, headers)
-            around = out.tobytes()
-            for placed, end in zip(self._placed, ends_at[last].tolist(), strict=True):
+            # In front of each value, and behind the last one of each batch.
+            marks = np.insert(places, [0, *ends], [0, *ends_at[last].tolist()])
+            around = Field(marks[:-1], marks[1:] - marks[:-1], False).strings(out.tobytes())
+            for number, placed in enumerate(self._placed):
                 some = values.part(placed.start, placed.end)
-                marks = places[placed.start : placed.end].tolist()
-                pieces = interleaved(around, begin, marks, some.buffers(), end)
+                pieces: list[Any] = [b""] * (2 * len(some.sizes) + 1)
+                pieces[::2] = around[placed.start + number : placed.end + number + 1]
+                pieces[1::2] = some.buffers()
                 if isinstance(some, Objects):
                     placed.batch.keep(pieces)
                 else:  # the caller may change a column, and it must not stay because of one partition
                     placed.batch.keep_copy(pieces)
-                begin = end
         self._placed = []
 
 

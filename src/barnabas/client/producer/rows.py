@@ -244,7 +244,7 @@ class Rows:
 
 
 class Lists(NamedTuple):
-    """What a caller gave, checked."""
+    """What a caller gave, checked but for the types of values and keys."""
 
     values: list[bytes | None]
     keys: list[bytes | None] | None
@@ -252,9 +252,11 @@ class Lists(NamedTuple):
     headers: HeaderColumn | None
 
     def rows(self) -> Rows:
-        """The same as `Rows`."""
+        """The same as `Rows`. Raises `TypeError`."""
         headers = None if self.headers is None else self.headers.whole()
-        return Rows(self.values, self.keys, self.timestamps, headers)
+        values = as_strings("values", self.values)
+        keys = None if self.keys is None else as_strings("keys", self.keys)
+        return Rows(values, keys, self.timestamps, headers)
 
 
 def checked_lists(
@@ -264,8 +266,8 @@ def checked_lists(
     headers: Sequence[Headers] | None,
 ) -> Lists:
     """The columns of a caller. Raises `TypeError`, `ValueError`."""
-    strings = _bytes("values", values)
-    names = None if keys is None else _bytes("keys", keys)
+    strings = _list("values", values)
+    names = None if keys is None else _list("keys", keys)
     tails = None if headers is None else header_column(headers)
     if isinstance(timestamps, int):
         as_time(timestamps)
@@ -314,12 +316,17 @@ def _has_null(column: list[bytes | None]) -> bool:
     return False
 
 
-def _bytes(name: str, column: Sequence[bytes | None]) -> list[bytes | None]:
-    """What is not bytes already is copied, because it may change before it is sent."""
+def _list(name: str, column: Sequence[bytes | None]) -> list[bytes | None]:
     if isinstance(column, bytes | bytearray | memoryview | str):
         raise TypeError(f"{name}: a list of bytes is wanted, not {type(column).__name__}")
-    if not isinstance(column, list):
-        column = list(column)
+    return column if isinstance(column, list) else list(column)
+
+
+def as_strings(name: str, column: list[Any]) -> list[Any]:
+    """Bytes and nulls. What is not bytes already is copied, because it may change before it is sent.
+
+    Raises `TypeError`.
+    """
     kinds = set(map(type, column))
     if kinds <= {bytes, type(None)}:
         return column

@@ -5,6 +5,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterator
 from random import Random
+from typing import Any
 
 import numpy as np
 import pytest
@@ -234,6 +235,25 @@ def test_a_producer_sends_them_and_refuses_what_is_too_large() -> None:
         assert all(record.key == record.value for record in found)
 
     play(work)
+
+
+def test_each_of_many_is_looked_at_and_what_may_change_is_copied() -> None:
+    values: list[Any] = [bytes(LONG_VALUE)] * 5_000
+    plain, changing = Gathering(1, 4096), Gathering(1, 4096)
+    last = bytearray(LONG_VALUE)
+    for each, given_last in ((plain, bytes(last)), (changing, last)):
+        values[-1] = given_last
+        lists = lists_as_arrays(checked_lists(values, None, TIME, None))
+        assert lists is not None
+        last[0] = given_last is last
+        for chunk in lists.chunks(1 << 25):
+            each.core.records.extend("t", None, chunk, 0)
+    assert changing.payloads() == plain.payloads()
+    values[-1] = "text"
+    wrong = checked_lists(values, None, TIME, None)
+    assert lists_as_arrays(wrong) is None
+    with pytest.raises(TypeError, match="values: bytes or None is wanted, not str"):
+        wrong.rows()
 
 
 def test_a_batch_holds_its_own_bytes_and_no_others() -> None:
