@@ -103,8 +103,11 @@ def test_noise(name: str, noise: bytes) -> None:
 def test_a_response_in_front_of_a_bad_size_is_delivered(noise: int) -> None:
     """Else nobody would ever call back: it is no longer among those that fail with the connection."""
     request, response, version = CASES["Metadata"]
-    connection, told = Connection(Mock(), ClientConfig(), "h", 1), Mock()
-    connection.connection_made(Mock())
+    ports, told = Mock(), Mock(return_value=None)
+    ports.network.call_later.return_value.cancel.return_value = None
+    connection = Connection(ports, ClientConfig(), "h", 1)
+    nothing = Mock(return_value=None)  # compiled modules look at what a call returns
+    connection.connection_made(Mock(write=nothing, abort=nothing))
     connection.send(request, type(response), told, version=version)
     data = response_frame(response, version, 0) + b"\xff" * noise
     connection.get_buffer(-1)[: len(data)] = data
