@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings, windows
+from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings
 from barnabas.records.record import MIN_RECORD_SIZE, CorruptRecord, Headers, decode_headers
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.primitives import Buffer, read_uvarint
@@ -62,12 +62,8 @@ class Field(NamedTuple):
         sizes = np.maximum(self.sizes, 0) if self.nulls else self.sizes
         places = np.zeros(len(sizes) + 1, np.int64)
         np.cumsum(sizes, out=places[1:])
-        strings, total = Strings(np.frombuffer(data, np.uint8), self.starts, sizes), int(places[-1])
-        if total and total == int(sizes.max()) * len(sizes):  # all of one size: one copy, not two
-            size = int(sizes[0])
-            return windows(strings.data, f"V{size}", size)[self.starts].view(np.uint8), places
-        out = np.empty(total, np.uint8)
-        copy_strings(strings, out, places[:-1])
+        out = np.empty(int(places[-1]), np.uint8)
+        copy_strings(Strings(np.frombuffer(data, np.uint8), self.starts, sizes), out, places[:-1])
         return out, places
 
 

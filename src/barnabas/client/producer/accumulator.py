@@ -48,8 +48,6 @@ class Accumulator:
         self._partitioners: dict[str, Partitioner] = {}
         self._available: dict[str, Sequence[int]] = {}
         self._open: dict[Name, Batch] = {}
-        self.split_topics: set[str] = set()
-        """Those that have, or had, more than one partition: only their keys are worth a hash."""
         self.buffered_bytes = 0
         self.has_news = False
         self.next_look_ms = NEVER
@@ -71,8 +69,6 @@ class Accumulator:
     def learn(self, topic: str, partitions: int, available: Sequence[int] | None = None) -> None:
         """A topic has this many partitions; `available` are those with a leader (default: all)."""
         self._available[topic] = range(partitions) if available is None else available
-        if partitions > 1:
-            self.split_topics.add(topic)
         known = self._partitioners.get(topic)
         if known is not None:
             known.resize(partitions)

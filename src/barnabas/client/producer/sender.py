@@ -164,7 +164,6 @@ class Sender:
         sorting = self._sorting
         if not (
             key
-            and topic in records.split_topics
             and partition is None
             and not own_time
             and sorting.put(delivery, topic, key, value, stamp, headers)

@@ -8,31 +8,31 @@ against `buffer.memory` meanwhile, and keep their order within their topic.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.accumulator import Accumulator
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.deliveries import Delivery
-from barnabas.client.producer.rows import LONG, OVERHEAD, record_size
+from barnabas.client.producer.rows import record_size
 from barnabas.records.record import Headers
 
 PILE_RECORDS: Final = 256
 """So many are sorted at the latest, or as many as could fill a batch."""
 
 
-_Row: TypeAlias = tuple[Delivery, bytes, bytes | None, int, Headers, int]
-"""With key, value, timestamp, headers and `record_size`."""
-
-
 class _Pile:
-    """Records of one topic. `place` stands for their batches until they have some."""
+    """Records of one topic, as columns. `place` stands for their batches until they have some."""
 
-    __slots__ = ("nbytes", "place", "rows")
+    __slots__ = ("deliveries", "headers", "keys", "nbytes", "place", "stamps", "values")
 
     def __init__(self, topic: str, now: int) -> None:
         self.place = Batch(topic, -1, now, 0)
-        self.rows: list[_Row] = []
+        self.deliveries: list[Delivery] = []
+        self.keys: list[bytes] = []
+        self.values: list[bytes | None] = []
+        self.stamps: list[int] = []
+        self.headers: list[Headers] = []
         self.nbytes = 0
 
 
@@ -66,9 +66,7 @@ class Sorting:
         pile, records = self.piles.get(topic), self._records
         if pile is None and not records.must_hash(topic, key):
             return False
-        size = len(key) if value is None else len(key) + len(value)
-        # As in `Accumulator.add`: no call for what most records are.
-        size = record_size(key, value, headers) if headers or size >= LONG else size + OVERHEAD
+        size = record_size(key, value, headers)
         if size > self._largest:
             return False
         if pile is None:
@@ -77,10 +75,14 @@ class Sorting:
                 return False
             pile = self.piles[topic] = _Pile(topic, now)
         delivery.batch = pile.place
-        pile.rows.append((delivery, key, value, timestamp, headers, size))
+        pile.deliveries.append(delivery)
+        pile.keys.append(key)
+        pile.values.append(value)
+        pile.stamps.append(timestamp)
+        pile.headers.append(headers)
         pile.nbytes += size
         records.buffered_bytes += size
-        if len(pile.rows) >= PILE_RECORDS or pile.nbytes >= self._batch_size:
+        if len(pile.keys) >= PILE_RECORDS or pile.nbytes >= self._batch_size:
             self.sort(topic)
         return True
 
@@ -89,20 +91,15 @@ class Sorting:
         pile, records = self.piles.pop(topic, None), self._records
         if pile is None:
             return
-        now, limit = pile.place.created_ms, self._batch_size
-        places = records.partitions(topic, [row[1] for row in pile.rows])
-        filling: dict[int, Batch] = {}  # none is closed meanwhile but for one that takes its place
-        for partition, (delivery, key, value, stamp, headers, size) in zip(
-            places, pile.rows, strict=True
-        ):
-            batch = filling.get(partition)
-            if batch is not None and batch.size + size <= limit:
-                batch.add(key, value, stamp, headers)
-                batch.size += size
-            else:
-                records.buffered_bytes -= size  # which counts it again
+        records.buffered_bytes -= pile.nbytes
+        now, places = pile.place.created_ms, records.partitions(topic, pile.keys)
+        rows = zip(
+            pile.deliveries, places, pile.keys, pile.values, pile.stamps, pile.headers, strict=True
+        )
+        for delivery, partition, key, value, stamp, headers in rows:
+            batch = records.add(topic, partition, key, value, stamp, headers)
+            if batch is None:
                 batch = records.append(topic, partition, key, value, stamp, headers, now)
-                filling[partition] = batch
             delivery.index = batch.count - 1
             delivery.batch = batch  # last: another thread may look
         pile.place.finish(None)
