@@ -83,7 +83,7 @@ async def barnabas_send_columns(load: Load, meter: Meter) -> None:
 
 
 def _column(strings: list[bytes]) -> Any:
-    """Made once, as the lists are: to take and free 125 MB slows down the run that follows."""
+    """Made once, as the lists of the other clients are."""
     import numpy  # noqa: F401 (who has columns has it)
 
     from barnabas import Column
