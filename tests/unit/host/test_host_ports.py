@@ -168,9 +168,11 @@ def test_who_expects_more_than_a_socket_holds_gets_it_in_parts(
         await far.until(lambda me: bool(me.calls))
         near.transport.expect(1 << 30)
         far.transport.write(bytes(1 << 20))
-        async with asyncio.timeout(30):  # pytest's own does not end a loop of uvloop that sleeps
-            await near.until(lambda me: bool(me.received))
-        await network.close()
+        try:
+            async with asyncio.timeout(30):
+                await near.until(lambda me: bool(me.received))
+        finally:  # a loop with open sockets may never end
+            await network.close()
 
     with asyncio.Runner(loop_factory=factory) as runner:
         runner.run(main())
