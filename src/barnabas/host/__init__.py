@@ -50,17 +50,20 @@ def compressing_threads() -> int:
     return min(max(os.cpu_count() or 1, 2), 4)
 
 
-def open_ports(loop: asyncio.AbstractEventLoop, *, threads: int = 4) -> HostPorts:
+def open_ports(
+    loop: asyncio.AbstractEventLoop, *, threads: int = 4, background: bool = False
+) -> HostPorts:
     """Open the ports of this machine for `loop`.
 
-    `threads` bounds both the executor's threads and the parallel syncs of `sync_files`.
+    `threads` bounds both the executor's threads and the parallel syncs of `sync_files`. `background`: see
+    `HostNetwork`.
     """
     ports = HostPorts(
         clock=HostClock(loop),
         random=HostRandom(),
         executor=HostExecutor(loop, threads),
         disk=HostDisk(sync_threads=threads),
-        network=HostNetwork(loop),
+        network=HostNetwork(loop, background=background),
         machine=HostMachine(),
     )
     other = OTHER_TIME.get()

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import os
 import select
 import socket
 import sys
@@ -107,6 +108,19 @@ class StreamTransport:
         except (OSError, EOFError):  # the client is gone, or would take what follows for records
             self.abort()
 
+    def unlock_writes(self) -> None:
+        """From now on `write` leaves Python's lock to other threads, which uvloop's does not."""
+        if self._descriptor >= 0:
+            self.write = self._write_unlocked
+
+    def _write_unlocked(self, data: Buffer) -> None:
+        sent = 0
+        if not (self._transport.is_closing() or self.get_write_buffer_size()):
+            with suppress(OSError):  # the transport finds that out, too, and acts on it
+                sent = os.write(self._descriptor, data)
+        if sent < len(data):
+            self._transport.write(memoryview(data)[sent:])
+
     def _begin_to_give_way(self, patience: Patience) -> None:
         """Read from it after others for some time, this time and whenever it is asked to."""
         if self._descriptor >= 0 and hasattr(select, "epoll"):
@@ -157,6 +171,7 @@ class _Adapter(asyncio.BufferedProtocol):
     __slots__ = (
         "_inner",
         "_transport",
+        "_unlocked",
         "_way",
         "buffer_updated",
         "eof_received",
@@ -165,8 +180,9 @@ class _Adapter(asyncio.BufferedProtocol):
         "resume_writing",
     )
 
-    def __init__(self, inner: StreamProtocol, way: GivingWay) -> None:
+    def __init__(self, inner: StreamProtocol, way: GivingWay, unlocked: bool) -> None:
         self._inner = inner
+        self._unlocked = unlocked
         self._way = way
         # Slots shadow the base's methods: the loop finds the inner bound methods right here.
         bind: Any = self
@@ -180,6 +196,8 @@ class _Adapter(asyncio.BufferedProtocol):
         # uvloop's transports have the shape, not the base class
         plain = cast(asyncio.Transport, transport)
         self._transport = StreamTransport(plain, self._inner, self._way)
+        if self._unlocked:
+            self._transport.unlock_writes()
         self._inner.connection_made(self._transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -220,13 +238,20 @@ class HostNetwork:
 
     After `eof_received` the transport flushes what is queued and closes itself, unless that returns
     true: then the protocol closes it. TCP_NODELAY is set by both loops.
+
+    `background`: the loop works for another thread, which shall not wait for its writes. A write to a
+    node on the same machine may last as long as that node has the processor: a millisecond.
     """
 
-    __slots__ = ("_loop", "_way")
+    __slots__ = ("_background", "_loop", "_way")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, *, background: bool = False) -> None:
         self._loop = loop
+        self._background = background
         self._way = GivingWay(loop)
+
+    def _adapted(self, factory: Callable[[], StreamProtocol]) -> Callable[[], _Adapter]:
+        return lambda: _Adapter(factory(), self._way, self._background)
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50
@@ -241,7 +266,7 @@ class HostNetwork:
         sock = await self._bind(host, port)
         try:
             server = await self._loop.create_server(
-                lambda: _Adapter(factory(), self._way), sock=sock, backlog=backlog
+                self._adapted(factory), sock=sock, backlog=backlog
             )
         except BaseException:
             sock.close()
@@ -251,7 +276,7 @@ class HostNetwork:
     async def connect(self, host: str, port: int, factory: Callable[[], StreamProtocol]) -> None:
         """Open a connection; returns after `connection_made`. Raises OSError when refused."""
         with _no_host_name():
-            await self._loop.create_connection(lambda: _Adapter(factory(), self._way), host, port)
+            await self._loop.create_connection(self._adapted(factory), host, port)
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> asyncio.TimerHandle:
         """Run `callback` on the event loop after `delay_ms`."""

@@ -127,6 +127,35 @@ def test_small_answers_leave_at_once(
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
+def test_writes_in_the_background_keep_their_order_and_end_with_the_connection(
+    factory: Callable[[], asyncio.AbstractEventLoop],
+) -> None:
+    pieces = [b"first", os.urandom(1 << 20) * 24, b"behind what the kernel did not take"]
+
+    async def main() -> bytes:
+        network = Tidy(HostNetwork(asyncio.get_running_loop(), background=True))
+        far, near = Recorder(), Recorder()
+        listener = await network.listen("127.0.0.1", 0, far.itself)
+        try:
+            await network.connect("127.0.0.1", listener.address[1], near.itself)
+            near.transport.write(pieces[0])
+            near.transport.write(pieces[1])
+            await far.until(lambda me: len(me.received) > 1 << 20)  # the kernel has room again
+            near.transport.write(pieces[2])
+            await far.until(lambda me: len(me.received) == sum(map(len, pieces)))
+            near.transport.abort()
+            near.transport.write(b"too late")
+            await far.until(lambda me: "lost" in me.calls)
+        finally:
+            await network.close()
+        return bytes(far.received)
+
+    with asyncio.Runner(loop_factory=factory) as runner:
+        same = runner.run(main()) == b"".join(pieces)
+    assert same
+
+
+@pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
 def test_bytes_come_together_when_they_are_expected_so(
     factory: Callable[[], asyncio.AbstractEventLoop],
 ) -> None:

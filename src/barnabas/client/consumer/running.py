@@ -86,7 +86,7 @@ class Running:
             self.thread.soon(callback)
 
     async def _open(self, setup: Setup, news: Callable[[], None], listener: Listener) -> Engine:
-        ports = self._ports = open_ports(asyncio.get_running_loop())
+        ports = self._ports = open_ports(asyncio.get_running_loop(), background=True)
         engine = Engine(
             ports,
             setup.addresses,
