@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import accumulate, repeat
+from itertools import repeat
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -18,7 +18,7 @@ import numpy as np
 from barnabas.records.array_builder import Bytes, Integers, Strings, copy_strings
 from barnabas.records.record import MIN_RECORD_SIZE, CorruptRecord, Headers, decode_headers
 from barnabas.wire.errors import ProtocolError
-from barnabas.wire.primitives import Buffer, read_uvarint
+from barnabas.wire.primitives import read_uvarint
 
 _STEPS: Final = tuple(
     (1 + low // 2,) * 256 if low < 128 else (*range(low // 2 - 62, 8194, 64), *repeat(0, 128))
@@ -28,6 +28,20 @@ _STEPS: Final = tuple(
 _DIGITS: Final = np.array([b"%04d" % number for number in range(10_000)])
 _SKIP_AND_TAKE: Final = np.dtype([("skip", "S4"), ("x", "S1"), ("take", "S4"), ("s", "S1")])
 """A string and what is in front of it, in a format of `struct`."""
+
+
+class Place(NamedTuple):
+    """Where the first record of a batch begins, and where each ends."""
+
+    start: int
+    ends: list[int]
+
+
+class Payloads(NamedTuple):
+    """The records (inflated) of some batches, in the order in which they lie in `data`."""
+
+    data: memoryview
+    places: Sequence[Place]
 
 
 class Field(NamedTuple):
@@ -42,35 +56,32 @@ class Field(NamedTuple):
         """Those from `start` to `end`."""
         return Field(self.starts[start:end], self.sizes[start:end], self.nulls)
 
-    def strings(self, data: bytes) -> list[bytes | None]:
+    def strings(self, data: Bytes) -> list[bytes | None]:
         """Each by itself."""
-        starts, sizes, count = self.starts, self.sizes, len(self.sizes)
-        if not count or (self.nulls and sizes.max() < 0):
-            return [None] * count
-        ends = starts + sizes
         if not self.nulls:
-            with suppress(IndexError):  # more than four digits
-                layout = np.frombuffer(bytearray(b"0000x0000s") * count, _SKIP_AND_TAKE)
-                layout["skip"][1:] = _DIGITS.take(starts[1:] - ends[:-1])
-                layout["take"] = _DIGITS.take(sizes)
-                return list(Struct(layout.tobytes()).unpack_from(data, int(starts[0])))
-        spans = zip(starts.tolist(), ends.tolist(), strict=True)
-        return [data[start:end] if start <= end else None for start, end in spans]
+            return [*_cut(data, self.starts, self.sizes)]
+        nulls = (self.sizes < 0).nonzero()[0]
+        if len(nulls) == len(self.sizes):
+            return [None] * len(nulls)
+        found: list[bytes | None] = [*_cut(data, self.starts, np.maximum(self.sizes, 0))]
+        for index in nulls.tolist():
+            found[index] = None
+        return found
 
-    def joined(self, data: bytes) -> tuple[Bytes, Integers]:
+    def joined(self, data: Bytes) -> tuple[Bytes, Integers]:
         """All one behind the other, and where each begins, and the last one ends."""
         sizes = np.maximum(self.sizes, 0) if self.nulls else self.sizes
         places = np.zeros(len(sizes) + 1, np.int64)
         np.cumsum(sizes, out=places[1:])
         out = np.empty(int(places[-1]), np.uint8)
-        copy_strings(Strings(np.frombuffer(data, np.uint8), self.starts, sizes), out, places[:-1])
+        copy_strings(Strings(data, self.starts, sizes), out, places[:-1])
         return out, places
 
 
 class Arrays(NamedTuple):
     """The records of a batch, field by field; deltas are to the header's base offset and time."""
 
-    data: bytes
+    data: Bytes
     offset_deltas: Integers
     timestamp_deltas: Integers
     keys: Field
@@ -95,21 +106,36 @@ def decode_arrays(data: bytes, count: int) -> Arrays:
 
     Raises `CorruptRecord`.
     """
-    return decode_together([data], [count])
+    view = memoryview(data)
+    return decode_together(Payloads(view, [find_records(view, 0, len(data), count)]))
 
 
-def decode_together(payloads: Sequence[Buffer], counts: Sequence[int]) -> Arrays:
-    """The same for several batches, which share what numpy's calls cost. Deltas stay those of each."""
-    for payload, count in zip(payloads, counts, strict=True):
-        if not 0 < count <= len(payload) // MIN_RECORD_SIZE:
-            raise CorruptRecord(f"{count} records in {len(payload)} bytes")
-    data = b"".join(payloads)
+def find_records(data: memoryview, start: int, end: int, count: int) -> Place:
+    """Exactly `count` records (at least one) that fill `data` from `start` to `end`. It takes half the
+    time while those bytes are in the processor's cache. Raises `CorruptRecord`."""
+    if not 0 < count <= (end - start) // MIN_RECORD_SIZE:
+        raise CorruptRecord(f"{count} records in {end - start} bytes")
+    pos, steps, second = start, _STEPS, data[1:]
     try:
-        bounds = _bounds(data, sum(counts))
-        for index, end in zip(accumulate(counts), accumulate(map(len, payloads)), strict=True):
-            if bounds[index] != end:
-                raise CorruptRecord(f"the last record ends at {bounds[index]}, its batch at {end}")
-        return _decode(data, bounds)
+        ends = [pos := pos + steps[data[pos]][second[pos]] for _ in repeat(None, count)]
+        if pos < end:  # a long record has held that up
+            for index in range(ends.index(pos) + 1 if pos > start else 0, count):
+                size, pos = read_uvarint(data, pos)
+                ends[index] = pos = pos + (size >> 1)
+    except (IndexError, ProtocolError):
+        raise CorruptRecord("the lengths of records lead out of their batch") from None
+    if pos != end:
+        raise CorruptRecord(f"the last record ends at {pos - start}, its batch at {end - start}")
+    return Place(start, ends)
+
+
+def decode_together(payloads: Payloads) -> Arrays:
+    """The records of several batches, which share what numpy's calls cost. Deltas stay those of each.
+
+    Raises `CorruptRecord`.
+    """
+    try:
+        return _decode(np.frombuffer(payloads.data, np.uint8), *_bounds(payloads.places))
     except IndexError:
         raise CorruptRecord("records are cut off") from None
     except CorruptRecord:
@@ -118,49 +144,58 @@ def decode_together(payloads: Sequence[Buffer], counts: Sequence[int]) -> Arrays
         raise CorruptRecord(str(error)) from None
 
 
-def _decode(data: bytes, bounds: Integers) -> Arrays:
-    starts, ends = bounds[:-1], bounds[1:]
-    raw = np.frombuffer(data, np.uint8)
+def _decode(raw: Bytes, starts: Integers, ends: Integers) -> Arrays:
     size, at = _varints(raw, starts, 32)
     time, at = _varints(raw, at + 1, 64)  # behind the attributes
     delta, at = _varints(raw, at, 32)
     keys, at = _field(raw, at)
     values, at = _field(raw, at)
-    some = raw.take(at).nonzero()[0]
-    headers = _headers(data, some, at, ends) if len(some) else None
-    at += 1
-    at[some] = ends[some]
-    if np.count_nonzero(at != ends) or np.count_nonzero(size & 1):
+    behind, some = ends - at, raw.take(at).nonzero()[0]  # their headers, and who has any
+    sizes = behind[some]
+    behind[some] = sizes > 0
+    if np.count_nonzero(behind != 1) or np.count_nonzero(size & 1):
         raise CorruptRecord("a record does not end where its length says")
-    return Arrays(data, _signed(delta), _signed(time), keys, values, headers)
+    headers = _headers(len(at), some, _cut(raw, at[some], sizes)) if len(some) else None
+    return Arrays(raw, _signed(delta), _signed(time), keys, values, headers)
 
 
-def _headers(data: bytes, some: Integers, starts: Integers, ends: Integers) -> list[Headers]:
-    """Of all records, of which `some` have any. What several have is decoded once."""
-    headers: list[Headers] = [()] * len(starts)
+def _headers(count: int, some: Integers, texts: Sequence[bytes]) -> list[Headers]:
+    """Of `count` records, of which `some` have any. What several have is decoded once."""
     known: dict[bytes, Headers] = {}
-    spans = zip(some.tolist(), starts[some].tolist(), ends[some].tolist(), strict=True)
-    for index, start, end in spans:
-        text = data[start:end]
-        found = known.get(text)
-        if found is None:
-            found, reached = decode_headers(data, start, end)
-            if reached != end:
-                raise CorruptRecord(f"record does not end where its length says, at {end}")
-            known[text] = found
-        headers[index] = found
+    for text in set(texts):
+        known[text], reached = decode_headers(text, 0, len(text))
+        if reached != len(text):
+            raise CorruptRecord("the headers of a record do not end where its length says")
+    headers: list[Headers] = [()] * count
+    for index, text in zip(some.tolist(), texts, strict=True):
+        headers[index] = known[text]
     return headers
 
 
-def _bounds(data: bytes, count: int) -> Integers:
-    """Where each record begins, its length in front, and where the last one ends."""
-    pos, steps = 0, _STEPS
-    ends = [pos := pos + steps[data[pos]][data[pos + 1]] for _ in repeat(None, count)]
-    if pos < len(data):  # a long record has held that up
-        for index in range(ends.index(pos) + 1 if pos else 0, count):
-            size, pos = read_uvarint(data, pos)
-            ends[index] = pos = pos + (size >> 1)
-    return np.frombuffer(Struct(f"8x{count}q").pack(*ends), np.int64)
+def _cut(data: Bytes, starts: Integers, sizes: Integers) -> Sequence[bytes]:
+    """Strings that follow each other in `data`; `struct` makes them all in one call."""
+    if not len(starts):
+        return ()
+    ends = starts + sizes
+    with suppress(IndexError):  # more than four digits
+        layout = np.frombuffer(bytearray(b"0000x0000s") * len(starts), _SKIP_AND_TAKE)
+        layout["skip"][1:] = _DIGITS.take(starts[1:] - ends[:-1])
+        layout["take"] = _DIGITS.take(sizes)
+        return Struct(layout.tobytes()).unpack_from(data.data, int(starts[0]))
+    view, spans = data.data, zip(starts.tolist(), ends.tolist(), strict=True)
+    return [view[start:end].tobytes() for start, end in spans]
+
+
+def _bounds(places: Sequence[Place]) -> tuple[Integers, Integers]:
+    """Where each record begins, its length in front, and where it ends."""
+    found, firsts = [0], []
+    for place in places:
+        firsts.append(len(found) - 1)
+        found += place.ends
+    bounds = np.frombuffer(Struct(f"{len(found)}q").pack(*found), np.int64)
+    starts = bounds[:-1].copy()
+    starts[firsts] = [place.start for place in places]
+    return starts, bounds[1:]
 
 
 def _field(raw: Bytes, at: Integers) -> tuple[Field, Integers]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable
 from enum import IntEnum
+from functools import partial
 from io import BytesIO
 from struct import Struct
 from typing import Final
@@ -107,6 +108,21 @@ def decompress(codec: int, data: Buffer, limit: int) -> bytes:
         raise CorruptRecord(f"unknown compression codec {codec}")
     with memoryview(data) as view:
         return inflate(view.cast("B"), limit)
+
+
+def decompress_into(codec: int, data: memoryview, out: memoryview) -> int:
+    """The same to the beginning of `out`, whose length is the limit; returns how many bytes they are."""
+    if codec == Codec.LZ4:
+        end, bound = lz4_extent(data)
+        return _into("lz4", cramjam.lz4.decompress_into, data[:end], bound, out)
+    if codec == Codec.ZSTD:
+        frames, bound = zstd_extent(data, len(out))
+        return _into("zstd", cramjam.zstd.decompress_into, frames, bound, out)
+    plain = (
+        data if codec == Codec.NONE and len(data) <= len(out) else decompress(codec, data, len(out))
+    )
+    out[: len(plain)] = plain
+    return len(plain)
 
 
 class _Inflated:
@@ -245,25 +261,32 @@ def _lz4_compress_fast(data: Buffer) -> bytes:
 
 def _lz4_decompress(data: memoryview, limit: int) -> bytes:
     end, bound = lz4_extent(data)
-    try:
-        return _fill(min(limit, bound), lambda out: cramjam.lz4.decompress_into(data[:end], out))
-    except cramjam.DecompressionError as error:
-        raise _overflow_or_damage("lz4", error, bound, limit) from None
+    write = partial(_into, "lz4", cramjam.lz4.decompress_into, data[:end], bound)
+    return _fill(min(limit, bound), write)
 
 
 def _zstd_decompress(data: memoryview, limit: int) -> bytes:
     frames, bound = zstd_extent(data, limit)
-    try:
-        return _fill(min(limit, bound), lambda out: cramjam.zstd.decompress_into(frames, out))
-    except cramjam.DecompressionError as error:
-        raise _overflow_or_damage("zstd", error, bound, limit) from None
+    write = partial(_into, "zstd", cramjam.zstd.decompress_into, frames, bound)
+    return _fill(min(limit, bound), write)
 
 
-def _overflow_or_damage(name: str, error: Exception, bound: int, limit: int) -> CorruptRecord:
+def _into(
+    name: str,
+    inflate: Callable[[Buffer, memoryview], int],
+    data: Buffer,
+    bound: int,
+    out: memoryview,
+) -> int:
     """Without room for the bound a failure is put down to the limit: either way it is refused."""
-    if bound > limit:
-        return InflateLimit(f"{name}: more than {limit} bytes, or damaged ({error})")
-    return CorruptRecord(f"{name}: {error}")
+    try:
+        return inflate(data, out[:bound])
+    except cramjam.DecompressionError as error:
+        if bound > len(out):
+            raise InflateLimit(
+                f"{name}: more than {len(out)} bytes, or damaged ({error})"
+            ) from None
+        raise CorruptRecord(f"{name}: {error}") from None
 
 
 def _fill(room: int, write: Callable[[memoryview], int]) -> bytes:

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import operator
 from random import Random
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from barnabas.records.array_reader import Arrays, decode_arrays, decode_together
+from barnabas.records.array_reader import (
+    Arrays,
+    Payloads,
+    decode_arrays,
+    decode_together,
+    find_records,
+)
 from barnabas.records.column_builder import encode_columns
 from barnabas.records.record import Columns, CorruptRecord, Headers, decode_columns
 
@@ -93,9 +100,35 @@ def test_a_length_beyond_all_bytes(size: int) -> None:
 def test_no_record_is_counted_to_another_batch() -> None:
     two = encoded([(1, 1, 0, ())] * 2)
     long = encoded([(1, 30, 0, ())])
-    assert len(decode_together([two, long], [2, 1]).offset_deltas) == 3
-    with pytest.raises(CorruptRecord):
-        decode_together([two, long], [1, 2])
+    data = memoryview(two + long)
+    assert find_records(data, 0, len(two), 2).ends == [len(two) // 2, len(two)]
+    for count in (1, 3):
+        with pytest.raises(CorruptRecord):
+            find_records(data, 0, len(two), count)
+
+
+@given(st.lists(st.tuples(st.binary(max_size=70), RECORDS), min_size=1, max_size=3))
+def test_what_lies_between_batches_is_passed_over(
+    batches: list[tuple[bytes, list[tuple[int, int, int, Headers]]]],
+) -> None:
+    data, spans, expected = b"", [], Columns([], [], [], [], [])
+    for between, records in batches:
+        payload = encoded(records)
+        data += between + payload
+        spans.append((len(data) - len(payload), len(data), len(records)))
+        alone = decode_columns(payload, len(records))
+        expected = Columns._make(map(operator.add, expected, alone))
+    view = memoryview(data)
+    places = [find_records(view, *span) for span in spans]
+    assert lists(decode_together(Payloads(view, places))) == expected
+
+
+@pytest.mark.parametrize("size", [60, 61, 62, 63])
+def test_a_value_that_reaches_beyond_its_record(size: int) -> None:
+    """Into bytes that look like headers, or like none."""
+    short = bytes([14, 0, 0, 0, 1, 2 * size, 0, 0])
+    data = short + encoded([(-1, 70, 0, HEADERS[2])])
+    assert outcome(data, 2) == (None, None)
 
 
 @given(RECORDS)

@@ -9,11 +9,10 @@ import numpy as np
 from barnabas.client.column import Column
 from barnabas.client.consumer.records import Buffers, offsets_of
 from barnabas.client.fetching.core import FetchedBatch
-from barnabas.records.array_builder import Integers
-from barnabas.records.array_reader import Arrays, Field, decode_arrays, decode_together
+from barnabas.records.array_builder import Bytes, Integers
+from barnabas.records.array_reader import Arrays, Field, Payloads, decode_arrays, decode_together
 from barnabas.records.batch import BatchHeader
 from barnabas.records.record import CorruptRecord, Headers
-from barnabas.wire.primitives import Buffer
 
 
 class ArrayRecords:
@@ -60,7 +59,7 @@ class ArrayRecords:
         return Buffers(offsets, self._timestamps, keys, values)
 
 
-def _column(data: bytes, field: Field) -> Column:
+def _column(data: Bytes, field: Field) -> Column:
     joined, places = field.joined(data)
     return Column(joined, places, (field.sizes < 0).view(np.uint8) if field.nulls else None)
 
@@ -71,10 +70,10 @@ def read_arrays(batch: FetchedBatch, limit: int) -> ArrayRecords:
     return _placed(batch.read(limit, decode_arrays), [batch.header], counts)
 
 
-def read_together(headers: Sequence[BatchHeader], payloads: Sequence[Buffer]) -> ArrayRecords:
+def read_together(headers: Sequence[BatchHeader], payloads: Payloads) -> ArrayRecords:
     """The records of batches that follow each other. Raises `CorruptRecord`."""
     counts = np.array([each.records_count for each in headers])
-    arrays = decode_together(payloads, counts.tolist())
+    arrays = decode_together(payloads)
     # Offsets that are out of order would hide the records of the other batches, too.
     deltas, ends = arrays.offset_deltas, counts.cumsum()
     before = np.concatenate(([-1], deltas[:-1]))

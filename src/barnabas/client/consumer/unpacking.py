@@ -12,14 +12,13 @@ from typing import Final
 from barnabas.client.consumer.records import Batch, ListRecords, Records, offsets_of
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.record import COMPILED, CorruptRecord, decode_columns, record_times
-from barnabas.wire.primitives import Buffer
 
 FEW: Final = 150
 """Fewer records than this are read one by one: numpy's calls would cost more."""
 WORTH_ARRAYS: Final = 100_000
 """So many records take as long to read without numpy as its import does."""
 RUN_RECORDS: Final = 4_096
-RUN_BYTES: Final = 1 << 20
+RUN_BYTES: Final = 2 << 20
 RUN_BATCHES: Final = 64
 """Batches are read together until one of these is reached."""
 
@@ -59,7 +58,8 @@ class Runs:
         self._limit = limit
         self._records = 0
         self._alone = 0
-        """So many are read one by one: there is damage among them, which may be dear to find."""
+        """So many are read one by one: they are too large, or there is damage among them, and it is dear
+        to find that out."""
 
     def decoded(self, first: FetchedBatch, following: Iterable[FetchedBatch]) -> tuple[Batch, int]:
         """`decoded` for `first` and, where that is cheaper, for some of those that follow it in its
@@ -72,15 +72,21 @@ class Runs:
             self._alone -= 1
         elif count * RUN_BATCHES >= FEW and _has_arrays():
             run = _run(first, following)
-            if len(run) > 1 and (payloads := _payloads(run, self._limit)):
-                from barnabas.client.consumer.array_records import read_together
-
-                headers = [each.header for each in run[: len(payloads)]]
-                try:
-                    return _wanted(first, read_together(headers, payloads)), len(payloads)
-                except CorruptRecord:
-                    self._alone = len(payloads) - 1
+            if run and (found := self._together(run)) is not None:
+                return found
         return decoded(first, self._limit), 1
+
+    def _together(self, run: list[FetchedBatch]) -> tuple[Batch, int] | None:
+        from barnabas.client.consumer.array_records import read_together
+        from barnabas.client.consumer.payloads import payloads_of
+
+        payloads = payloads_of(run, min(self._limit, RUN_BYTES))
+        headers = [each.header for each in run[: len(payloads.places)]]
+        if headers:
+            with suppress(CorruptRecord):
+                return _wanted(run[0], read_together(headers, payloads)), len(headers)
+        self._alone = (len(headers) or RUN_BATCHES) - 1
+        return None
 
 
 def _run(first: FetchedBatch, following: Iterable[FetchedBatch]) -> list[FetchedBatch]:
@@ -99,21 +105,6 @@ def _run(first: FetchedBatch, following: Iterable[FetchedBatch]) -> list[Fetched
         run.append(batch)
         last, count = header, count + header.records_count
     return run if count >= FEW else []
-
-
-def _payloads(run: list[FetchedBatch], limit: int) -> list[Buffer]:
-    """Of the first ones, up to one that is damaged or very large."""
-    payloads: list[Buffer] = []
-    size = 0
-    for batch in run:
-        payload = batch.try_payload(min(limit, RUN_BYTES) if payloads else limit)
-        if payload is None:
-            break
-        payloads.append(payload)
-        size += len(payload)
-        if size + len(payload) > RUN_BYTES:  # the next is likely to be as large
-            break
-    return payloads
 
 
 def _wanted(first: FetchedBatch, records: Records) -> Batch:

@@ -67,30 +67,28 @@ class FetchedBatch(NamedTuple):
         """ "CreateTime" or "LogAppendTime"."""
         return "LogAppendTime" if self.header.log_append_time else "CreateTime"
 
+    @property
+    def intact(self) -> bool:
+        """Whether it matches its CRC."""
+        return crc_valid(self.data, self.at, self.header.size)
+
+    @property
+    def stored(self) -> memoryview:
+        """Its records as they came: unchecked, and compressed if it is."""
+        return memoryview(self.data)[self.at + HEADER_SIZE : self.at + self.header.size]
+
     def read(self, limit: int, decode: Callable[[bytes, int], T]) -> T:
         """What `decode` makes of its records and their count, also of those before `first`.
 
         At most `limit` bytes of them when inflated. Raises `ClientError` for damaged data.
         """
         try:
-            return decode(bytes(self._payload(limit)), self.header.records_count)
+            if not self.intact:
+                raise CorruptRecord("the batch does not match its CRC")
+            payload = read_payload(self.data, self.at, self.header, limit=limit)
+            return decode(payload, self.header.records_count)
         except CorruptRecord as error:
             raise _corrupt((self.topic, self.partition), self.header.base_offset, error) from error
-
-    def try_payload(self, limit: int) -> Buffer | None:
-        """Its records, checked and inflated; None where `read` would raise before it decodes."""
-        try:
-            return self._payload(limit)
-        except CorruptRecord:
-            return None
-
-    def _payload(self, limit: int) -> Buffer:
-        size = self.header.size
-        if not crc_valid(self.data, self.at, size):
-            raise CorruptRecord("the batch does not match its CRC")
-        if not self.header.codec and size <= limit:
-            return memoryview(self.data)[self.at + HEADER_SIZE : self.at + size]
-        return read_payload(self.data, self.at, self.header, limit=limit)
 
 
 class _Chunk:

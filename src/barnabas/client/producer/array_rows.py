@@ -223,7 +223,7 @@ class ArrayRows:
             out, places, ends_at = encode_around(values.sizes, self._keys, deltas, times, headers)
             # In front of each value, and behind the last one of each batch.
             marks = np.insert(places, [0, *ends], [0, *ends_at[last].tolist()])
-            around = Field(marks[:-1], marks[1:] - marks[:-1], False).strings(out.tobytes())
+            around = Field(marks[:-1], marks[1:] - marks[:-1], False).strings(out)
             for number, placed in enumerate(self._placed):
                 some = values.part(placed.start, placed.end)
                 pieces: list[Any] = [b""] * (2 * len(some.sizes) + 1)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import pickle
 from random import Random
 from typing import Any
 
 import numpy  # noqa: F401 (batches are read together only where it is loaded)
 import pytest
 
+from barnabas.client.consumer.payloads import MOST_HELD
 from barnabas.client.consumer.records import Event
-from barnabas.client.consumer.unpacking import RUN_BYTES, Runs, decoded
+from barnabas.client.consumer.unpacking import RUN_BATCHES, RUN_BYTES, Runs, decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import read_header
@@ -44,14 +46,25 @@ def compacted(batch: FetchedBatch, kept: slice) -> FetchedBatch:
     return batch._replace(data=data, header=read_header(data))
 
 
+def in_one_response(*batches: FetchedBatch) -> list[FetchedBatch]:
+    data, at, found = b"other" + b"".join(batch.data for batch in batches), len(b"other"), []
+    for batch in batches:
+        found.append(batch._replace(data=data, at=at))
+        at += len(batch.data)
+    return found
+
+
 def alone(batches: list[FetchedBatch]) -> list[Event]:
     return [event for batch in batches for event in decoded(batch, LIMIT).events()]
 
 
 def together(*batches: FetchedBatch) -> int:
-    """How many are read as one; that has the events which they have alone."""
+    """How many are read as one; that has the events which they have alone. It is the same whether
+    they came in one response or each in its own."""
     made, count = Runs(LIMIT).decoded(batches[0], batches[1:])
     assert made.events() == alone(list(batches[:count]))
+    first, *others = in_one_response(*batches)
+    assert Runs(LIMIT).decoded(first, others)[0].events() == made.events()
     return count
 
 
@@ -114,3 +127,48 @@ def test_damage_is_not_found_again_for_each_batch_before_it() -> None:
     assert list(following) == [bad]
     runs.decoded(bad, [])
     assert runs.decoded(fetched(300), [fetched(400)])[1] == 2
+
+
+@pytest.mark.parametrize("codec", list(Codec))
+def test_a_batch_that_inflates_beyond_the_room_waits_for_its_turn(codec: Codec) -> None:
+    large = fetched(200, RUN_BYTES // COUNT, codec=codec)
+    assert together(fetched(0, codec=codec), fetched(100, codec=codec), large) == 2
+    assert together(large, fetched(300, codec=codec)) == 1
+
+
+def test_batches_that_are_too_large_are_not_inflated_twice_each() -> None:
+    runs, large = Runs(LIMIT), fetched(0, RUN_BYTES // COUNT, codec=Codec.LZ4)
+    small = fetched(100, codec=Codec.LZ4)
+    runs.decoded(large, [small])
+    following = [fetched(200, codec=Codec.LZ4)]
+    counts = [runs.decoded(small, following)[1] for _ in range(RUN_BATCHES)]
+    assert counts == [1] * (RUN_BATCHES - 1) + [2]
+
+
+@pytest.mark.parametrize("codec", list(Codec))
+def test_the_limit_holds_for_batches_that_are_read_together(codec: Codec) -> None:
+    first, second = in_one_response(fetched(0, codec=codec), fetched(100, codec=codec))
+    with pytest.raises(ClientError, match="damaged data at offset 0"):
+        Runs(1_000).decoded(first, [second])
+
+
+@pytest.mark.parametrize(("times", "held"), [(MOST_HELD // 2, True), (MOST_HELD + 1, False)])
+def test_a_batch_holds_its_response_unless_that_is_much_larger(times: int, held: bool) -> None:
+    batches = in_one_response(fetched(0), fetched(100))
+    response = bytearray(batches[0].data).ljust(times * len(batches[0].data))
+    with memoryview(response) as view:
+        first, second = (batch._replace(data=view) for batch in batches)
+        made, _ = Runs(LIMIT).decoded(first, [second])
+    if held:  # that is what keeps the next response out of it
+        with pytest.raises(BufferError):
+            response.clear()
+    else:
+        response.clear()
+    assert made.events() == alone(batches)
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])
+def test_a_batch_can_go_to_another_process(codec: Codec) -> None:
+    first, second = in_one_response(*(fetched(base, 2_000, codec=codec) for base in (0, 100)))
+    made, _ = Runs(LIMIT).decoded(first, [second])
+    assert pickle.loads(pickle.dumps(made)).events() == alone([first, second])
