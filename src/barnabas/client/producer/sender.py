@@ -395,7 +395,7 @@ class Sender:
             self._chores.start("metadata", self._refresh)
         if self._timer is not None:
             self._timer.cancel()
-        wait = self._core.wait_ms(now)
+        wait = self._sorting.wait_ms(now, self._core.wait_ms(now))
         self._timer = None if wait is None else self._clock.call_later(wait, self._pump)
         self._records.next_look_ms = NEVER if wait is None else now + wait
 

@@ -51,7 +51,15 @@ class Sorting:
         self._batch_size = config.batch_size
         self._largest = config.max_request_size
         self._now = now
+        self._wanted_until_ms = 0
         self.piles: dict[str, _Pile] = {}
+
+    def wait_ms(self, now: int, wait: int | None) -> int | None:
+        """When to look next, where batches allow to `wait` so long (None: for ever): soon enough for
+        piles while new keys keep coming. Behind full batches nothing lingers, and most are sent then."""
+        if now >= self._wanted_until_ms:
+            return wait
+        return self._linger_ms if wait is None else min(wait, self._linger_ms)
 
     def put(
         self,
@@ -71,7 +79,8 @@ class Sorting:
             return False
         if pile is None:
             now = self._now()
-            if now + self._linger_ms < records.next_look_ms:
+            self._wanted_until_ms = now + self._linger_ms
+            if self._wanted_until_ms < records.next_look_ms:
                 return False
             pile = self.piles[topic] = _Pile(topic, now)
         delivery.batch = pile.place

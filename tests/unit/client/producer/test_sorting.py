@@ -102,6 +102,21 @@ def test_what_fills_a_batch_does_not_linger_in_a_pile() -> None:
     play(work, partitions=PARTITIONS)
 
 
+def test_keys_are_hashed_together_behind_batches_that_wait_for_their_node() -> None:
+    async def work(cluster: Cluster, node: FakeNode) -> None:
+        sender = Sender(cluster, PATIENT)
+        await sender.prepare("t")
+        node.mute = True
+        for number in range(100):
+            took(sender, b"%d" % number, bytes(PATIENT.batch_size // 2))
+        assert took(sender, b"new").batch.partition < 0
+        await cluster.ports.clock.sleep(3 * LINGER_MS)
+        assert took(sender, b"late").batch.partition >= 0, "it goes on looking without a need"
+        await sender.close(flush=False)
+
+    play(work, partitions=PARTITIONS)
+
+
 def test_a_record_that_is_too_large_is_refused_at_once() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         async with Sender(cluster, PATIENT) as sender:
