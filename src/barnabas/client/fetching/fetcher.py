@@ -43,6 +43,8 @@ LITTLE_BYTES = 16 * 1024
 lock."""
 LITTLE_MS = 1
 """How long that request waits at most; it is made at once when the application asks for more."""
+QUIET_MS = 2
+"""It waits only when nothing came for longer than that: else the next events would wait with it."""
 SPARES_MS = 1_000
 """How long the memory of large responses is kept for the next ones."""
 EPOCHS_FROM = 12
@@ -75,6 +77,7 @@ class Fetcher:
         self._spares = Spares()
         self._spares_end: Timer | None = None
         self._next: Timer | None = None
+        self._quiet_from_ms = 0
         self._closed = False
 
     async def __aenter__(self) -> Fetcher:
@@ -145,7 +148,11 @@ class Fetcher:
 
     def go_on(self, nbytes: int) -> None:
         """`pump`, at once or very soon: another thread was just given `nbytes`."""
-        if not 0 < nbytes <= LITTLE_BYTES:
+        now = self._clock.monotonic_ms()
+        lone = 0 < nbytes <= LITTLE_BYTES and now >= self._quiet_from_ms
+        if nbytes:
+            self._quiet_from_ms = now + QUIET_MS + 1
+        if not lone:
             self.pump()
         elif self._next is None:
             self._next = self._clock.call_later(LITTLE_MS, self.pump)

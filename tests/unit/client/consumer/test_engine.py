@@ -193,6 +193,22 @@ def test_the_next_request_waits_until_the_application_has_what_little_came(asked
     play(work)
 
 
+def test_the_next_request_does_not_wait_in_a_steady_stream() -> None:
+    async def work(cluster: Cluster, node: FakeNode) -> None:
+        await fill(cluster, 0)
+        engine = engine_of(cluster, node)
+        await engine.open()
+        await engine.use([P0])
+        while not engine.ready:
+            await cluster.ports.clock.sleep(1)
+        assert not engine._fetcher._busy
+        engine._fetcher.go_on(1)  # as if more had come right behind it
+        assert engine._fetcher._busy
+        await engine.close(finished=True)
+
+    play(work)
+
+
 def test_no_more_is_fetched_ahead_than_prefetch_bytes() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         engine = engine_of(cluster, node, config=replace(EARLIEST, prefetch_bytes=500))
