@@ -85,6 +85,16 @@ def goals(samples: Samples) -> str:
     return "\n".join(rows)
 
 
+def headroom(samples: Samples) -> str:
+    """The ratios of the floor to confluent-kafka where lz4 is most of the work."""
+    ratios = [
+        samples[scene, producing.FLOOR]["rate"] / samples[scene, CONFLUENT_IN]["rate"]
+        for scene in SCENES
+        if scene.large and scene.codec == "lz4"
+    ]
+    return f"{min(ratios):.2f} to {max(ratios):.2f}"
+
+
 def rates(samples: Samples, clients: Iterable[str]) -> str:
     """A row per scene, a column per client: events per second, and the CPU that one takes."""
     names = list(clients)
@@ -125,7 +135,9 @@ Memory: by how much a process grows that sends or reads 160 MB, beside `buffer.m
 
 ### In
 
-Events per second, and the processor time of the client's process for each.
+Events per second, and the processor time of the client's process for each. The *{producing.FLOOR}* is no
+client: it compresses, checksums and writes records that were encoded beforehand, on all cores and in no order.
+With 1 KB and lz4 it is {headroom(samples)} times as fast as confluent-kafka.
 
 {rates(samples, producing.CLIENTS)}
 

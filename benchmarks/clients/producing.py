@@ -19,6 +19,7 @@ SOME = 500
 """Events between two looks at the loop, where the program has to look."""
 FIRST = b"first"
 WAIT_S = 60
+FLOOR = "floor of producers"
 _COLUMNS: dict[int, object] = {}
 """By the `id` of their lists, which stay as long as the process."""
 
@@ -173,6 +174,13 @@ def kafka_python(load: Load, meter: Meter) -> None:
     producer.close()
 
 
+def floor(load: Load, meter: Meter) -> None:
+    """No client at all."""
+    from benchmarks.clients.floor import produce
+
+    produce(load, meter)
+
+
 CLIENTS: dict[str, Callable[[Load, Meter], Any]] = {
     "barnabas send_columns": barnabas_send_columns,
     "barnabas send_many": barnabas_send_many,
@@ -180,6 +188,7 @@ CLIENTS: dict[str, Callable[[Load, Meter], Any]] = {
     "confluent-kafka produce": confluent,
     "aiokafka send": aiokafka,
     "kafka-python send": kafka_python,
+    FLOOR: floor,
 }
 
 
