@@ -136,8 +136,8 @@ Memory: by how much a process grows that sends or reads 160 MB, beside `buffer.m
 ### In
 
 Events per second, and the processor time of the client's process for each. The *{producing.FLOOR}* is no
-client: it compresses, checksums and writes records that were encoded beforehand, on all cores and in no order.
-With 1 KB and lz4 it is {headroom(samples)} times as fast as confluent-kafka.
+client: it compresses, checksums and writes records that were encoded beforehand, on all cores, in no order and
+without sequence numbers. With 1 KB and lz4 it is {headroom(samples)} times as fast as confluent-kafka.
 
 {rates(samples, producing.CLIENTS)}
 
