@@ -2,7 +2,7 @@
 
 None of these classes adds a Python frame per read or write. The loop calls the bound methods of
 the `StreamProtocol` directly (they are stored in the adapter's slots), and `StreamTransport.write`
-is the loop's transport's own bound method.
+is the loop's transport's own bound method (but see `unlock_writes`).
 
 What callers must know, seen with strace and by trial on uvloop 0.23 and asyncio of Python 3.11:
 - each `write` is a system call of its own (about 3 µs) while the kernel takes the bytes: gather the
@@ -200,8 +200,13 @@ class _Adapter(asyncio.BufferedProtocol):
             self._transport.unlock_writes()
         self._inner.connection_made(self._transport)
 
+    def disarm(self) -> None:
+        """The socket is gone, if there was one; its descriptor may be somebody else's soon."""
+        if hasattr(self, "_transport"):
+            self._transport.disarm()
+
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._transport.disarm()
+        self.disarm()
         self._inner.connection_lost(exc)
 
 
@@ -250,8 +255,8 @@ class HostNetwork:
         self._background = background
         self._way = GivingWay(loop)
 
-    def _adapted(self, factory: Callable[[], StreamProtocol]) -> Callable[[], _Adapter]:
-        return lambda: _Adapter(factory(), self._way, self._background)
+    def _adapter(self, factory: Callable[[], StreamProtocol]) -> _Adapter:
+        return _Adapter(factory(), self._way, self._background)
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50
@@ -266,7 +271,7 @@ class HostNetwork:
         sock = await self._bind(host, port)
         try:
             server = await self._loop.create_server(
-                self._adapted(factory), sock=sock, backlog=backlog
+                lambda: self._adapter(factory), sock=sock, backlog=backlog
             )
         except BaseException:
             sock.close()
@@ -275,8 +280,19 @@ class HostNetwork:
 
     async def connect(self, host: str, port: int, factory: Callable[[], StreamProtocol]) -> None:
         """Open a connection; returns after `connection_made`. Raises OSError when refused."""
-        with _no_host_name():
-            await self._loop.create_connection(self._adapted(factory), host, port)
+        made: list[_Adapter] = []
+
+        def noted() -> _Adapter:
+            made.append(self._adapter(factory))
+            return made[-1]
+
+        try:
+            with _no_host_name():
+                await self._loop.create_connection(noted, host, port)
+        except BaseException:
+            for adapter in made:  # uvloop closes the socket of a cancelled call and tells nobody
+                adapter.disarm()
+            raise
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> asyncio.TimerHandle:
         """Run `callback` on the event loop after `delay_ms`."""

@@ -10,13 +10,14 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from barnabas.host import new_event_loop, open_ports, run
 from barnabas.host.network import HostNetwork, _address
 from barnabas.host.span import HostSpan
-from barnabas.ports import Ports
+from barnabas.ports import Ports, Transport
 from tests.sim.streams import Recorder, Tidy
 
 
@@ -138,7 +139,9 @@ def test_writes_in_the_background_keep_their_order_and_end_with_the_connection(
         listener = await network.listen("127.0.0.1", 0, far.itself)
         try:
             await network.connect("127.0.0.1", listener.address[1], near.itself)
-            near.transport.write(pieces[0])
+            with patch("os.write", wraps=os.write) as unlocked:
+                near.transport.write(pieces[0])
+            assert unlocked.called
             near.transport.write(pieces[1])
             await far.until(lambda me: len(me.received) > 1 << 20)  # the kernel has room again
             near.transport.write(pieces[2])
@@ -153,6 +156,28 @@ def test_writes_in_the_background_keep_their_order_and_end_with_the_connection(
     with asyncio.Runner(loop_factory=factory) as runner:
         same = runner.run(main()) == b"".join(pieces)
     assert same
+
+
+def test_nothing_is_written_to_the_descriptor_of_a_cancelled_connect() -> None:
+    async def main(_stop: asyncio.Event) -> None:
+        network = HostNetwork(asyncio.get_running_loop(), background=True)
+
+        class Cancelling(Recorder):
+            def connection_made(self, transport: Transport) -> None:
+                super().connection_made(transport)
+                connecting.cancel()
+
+        with socket.create_server(("127.0.0.1", 0)) as far:
+            near = Cancelling()
+            host, port = far.getsockname()
+            connecting = asyncio.ensure_future(network.connect(host, port, near.itself))
+            await asyncio.wait([connecting])
+            assert connecting.cancelled()
+            with patch("os.write") as unlocked:
+                near.transport.write(b"late")
+            assert not unlocked.called
+
+    run(main)
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
