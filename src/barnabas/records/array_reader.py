@@ -115,6 +115,7 @@ def find_records(data: memoryview, start: int, end: int, count: int) -> Place:
     time while those bytes are in the processor's cache. Raises `CorruptRecord`."""
     if not 0 < count <= (end - start) // MIN_RECORD_SIZE:
         raise CorruptRecord(f"{count} records in {end - start} bytes")
+    data = data[:end]
     pos, steps, second = start, _STEPS, data[1:]
     try:
         ends = [pos := pos + steps[data[pos]][second[pos]] for _ in repeat(None, count)]

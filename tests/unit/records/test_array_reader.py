@@ -105,6 +105,8 @@ def test_no_record_is_counted_to_another_batch() -> None:
     for count in (1, 3):
         with pytest.raises(CorruptRecord):
             find_records(data, 0, len(two), count)
+    with pytest.raises(CorruptRecord):  # what looks like a long record stands behind it
+        find_records(memoryview(long + b"\xff\xff\x01"), 0, len(long), 2)
 
 
 @given(st.lists(st.tuples(st.binary(max_size=70), RECORDS), min_size=1, max_size=3))

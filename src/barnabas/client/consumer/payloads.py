@@ -20,7 +20,7 @@ from barnabas.records.compression import decompress_into
 from barnabas.records.errors import CorruptRecord
 
 MOST_HELD: Final = 16
-"""Who keeps a batch keeps at most so many times its bytes from being freed: else it has a copy."""
+"""A run keeps at most so many times its bytes from being freed: else it is copied."""
 _INTACT: Final = attrgetter("intact")
 
 
@@ -62,7 +62,7 @@ def _inflated(run: Sequence[FetchedBatch], room: int) -> Payloads:
     with suppress(CorruptRecord):
         for batch in takewhile(_INTACT, run):
             end = start + decompress_into(batch.header.codec, batch.stored, memory[start:])
-            places.append(find_records(memory[:end], start, end, batch.header.records_count))
+            places.append(find_records(memory, start, end, batch.header.records_count))
             if end + (end - start) > room:  # the next is likely to be as large
                 break
             start = end

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Final
 
 from barnabas.client.consumer.records import Batch, ListRecords, Records, offsets_of
-from barnabas.client.fetching.core import FetchedBatch
+from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.records.record import COMPILED, CorruptRecord, decode_columns, record_times
 
 FEW: Final = 150
@@ -21,6 +21,8 @@ RUN_RECORDS: Final = 4_096
 RUN_BYTES: Final = 2 << 20
 RUN_BATCHES: Final = 64
 """Batches are read together until one of these is reached."""
+AFTER_LARGE: Final = 8
+"""So many are not tried, behind a batch that was inflated up to `RUN_BYTES` in vain."""
 
 
 @cache
@@ -57,9 +59,9 @@ class Runs:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._records = 0
-        self._alone = 0
-        """So many are read one by one: they are too large, or there is damage among them, and it is dear
-        to find that out."""
+        self._alone: dict[TopicPartition, int] = {}
+        """So many of a partition are read one by one: it is dear to find out that they are damaged, or
+        inflate to too much."""
 
     def decoded(self, first: FetchedBatch, following: Iterable[FetchedBatch]) -> tuple[Batch, int]:
         """`decoded` for `first` and, where that is cheaper, for some of those that follow it in its
@@ -68,8 +70,9 @@ class Runs:
         self._records += count
         if self._records > WORTH_ARRAYS:
             use_arrays()
-        if self._alone:
-            self._alone -= 1
+        name = first.topic, first.partition
+        if alone := self._alone.pop(name, 0):
+            self._alone[name] = alone - 1
         elif count * RUN_BATCHES >= FEW and _has_arrays():
             run = _run(first, following)
             if run and (found := self._together(run)) is not None:
@@ -80,12 +83,13 @@ class Runs:
         from barnabas.client.consumer.array_records import read_together
         from barnabas.client.consumer.payloads import payloads_of
 
-        payloads = payloads_of(run, min(self._limit, RUN_BYTES))
+        first, payloads = run[0], payloads_of(run, min(self._limit, RUN_BYTES))
         headers = [each.header for each in run[: len(payloads.places)]]
         if headers:
             with suppress(CorruptRecord):
-                return _wanted(run[0], read_together(headers, payloads)), len(headers)
-        self._alone = (len(headers) or RUN_BATCHES) - 1
+                return _wanted(first, read_together(headers, payloads)), len(headers)
+        if headers or first.header.codec:
+            self._alone[first.topic, first.partition] = (len(headers) or AFTER_LARGE + 1) - 1
         return None
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -14,7 +15,7 @@ from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.engine import MOST_ERRORS, Engine
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
-from barnabas.client.fetching.fetcher import LITTLE_MS
+from barnabas.client.fetching.fetcher import LITTLE_MS, QUIET_MS
 from barnabas.client.producer.sender import Sender
 from barnabas.wire.errors import ErrorCode
 from tests.unit.client.fake_node import PORT, FakeNode, refuse, serve
@@ -193,7 +194,8 @@ def test_the_next_request_waits_until_the_application_has_what_little_came(asked
     play(work)
 
 
-def test_the_next_request_does_not_wait_in_a_steady_stream() -> None:
+@pytest.mark.parametrize("steady", [True, False])
+def test_the_next_request_does_not_wait_in_a_steady_stream(steady: bool) -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         await fill(cluster, 0)
         engine = engine_of(cluster, node)
@@ -202,8 +204,10 @@ def test_the_next_request_does_not_wait_in_a_steady_stream() -> None:
         while not engine.ready:
             await cluster.ports.clock.sleep(1)
         assert not engine._fetcher._busy
-        engine._fetcher.go_on(1)  # as if more had come right behind it
-        assert engine._fetcher._busy
+        await cluster.ports.clock.sleep(LITTLE_MS if steady else QUIET_MS + 1)
+        with patch.object(engine._fetcher.core, "wanted", return_value=[]) as looked:
+            engine._fetcher.go_on(1)
+        assert looked.called == steady
         await engine.close(finished=True)
 
     play(work)

@@ -5,18 +5,19 @@ from __future__ import annotations
 import pickle
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import numpy  # noqa: F401 (batches are read together only where it is loaded)
 import pytest
 
 from barnabas.client.consumer.payloads import MOST_HELD
 from barnabas.client.consumer.records import Event
-from barnabas.client.consumer.unpacking import RUN_BATCHES, RUN_BYTES, Runs, decoded
+from barnabas.client.consumer.unpacking import AFTER_LARGE, RUN_BYTES, Runs, decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import read_header
 from barnabas.records.builder import build_batch, rebuild_batch
-from barnabas.records.compression import Codec
+from barnabas.records.compression import Codec, decompress_into
 from barnabas.records.record import read_records
 
 LIMIT = 1 << 24
@@ -136,13 +137,21 @@ def test_a_batch_that_inflates_beyond_the_room_waits_for_its_turn(codec: Codec) 
     assert together(large, fetched(300, codec=codec)) == 1
 
 
-def test_batches_that_are_too_large_are_not_inflated_twice_each() -> None:
+def test_batches_that_are_too_large_are_seldom_inflated_in_vain() -> None:
     runs, large = Runs(LIMIT), fetched(0, RUN_BYTES // COUNT, codec=Codec.LZ4)
-    small = fetched(100, codec=Codec.LZ4)
-    runs.decoded(large, [small])
-    following = [fetched(200, codec=Codec.LZ4)]
-    counts = [runs.decoded(small, following)[1] for _ in range(RUN_BATCHES)]
-    assert counts == [1] * (RUN_BATCHES - 1) + [2]
+    following = [fetched(100, codec=Codec.LZ4)]
+    with patch("barnabas.client.consumer.payloads.decompress_into", wraps=decompress_into) as tried:
+        for _ in range(AFTER_LARGE + 2):
+            runs.decoded(large, following)
+    assert tried.call_count == 2
+
+
+@pytest.mark.parametrize(("codec", "partition"), [(Codec.LZ4, 1), (Codec.NONE, 0)])
+def test_what_a_large_batch_does_not_slow_down(codec: Codec, partition: int) -> None:
+    runs, large = Runs(LIMIT), fetched(0, RUN_BYTES // COUNT, codec=codec)
+    first, second = fetched(100, codec=codec), fetched(200, codec=codec)
+    runs.decoded(large._replace(partition=partition), [first._replace(partition=partition)])
+    assert runs.decoded(first, [second])[1] == 2
 
 
 @pytest.mark.parametrize("codec", list(Codec))
