@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from unittest.mock import patch
 
 import pytest
 
@@ -205,9 +204,8 @@ def test_the_next_request_does_not_wait_in_a_steady_stream(steady: bool) -> None
             await cluster.ports.clock.sleep(1)
         assert not engine._fetcher._busy
         await cluster.ports.clock.sleep(LITTLE_MS if steady else QUIET_MS + 1)
-        with patch.object(engine._fetcher.core, "wanted", return_value=[]) as looked:
-            engine._fetcher.go_on(1)
-        assert looked.called == steady
+        engine._fetcher.go_on(1)
+        assert (engine._fetcher._next is None) == steady
         await engine.close(finished=True)
 
     play(work)
