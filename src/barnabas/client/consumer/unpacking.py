@@ -85,12 +85,16 @@ class Runs:
 
         first, payloads = run[0], payloads_of(run, min(self._limit, RUN_BYTES))
         headers = [each.header for each in run[: len(payloads.places)]]
-        if headers:
-            with suppress(CorruptRecord):
-                return _wanted(first, read_together(headers, payloads)), len(headers)
-        if headers or first.header.codec:
-            self._alone[first.topic, first.partition] = (len(headers) or AFTER_LARGE + 1) - 1
-        return None
+        name = first.topic, first.partition
+        if not headers:
+            if first.header.codec:  # the size of another is known at no cost
+                self._alone[name] = AFTER_LARGE
+            return None
+        try:
+            return _wanted(first, read_together(headers, payloads)), len(headers)
+        except CorruptRecord:  # read alone, the batch that is damaged raises it
+            self._alone[name] = len(headers) - 1
+            return None
 
 
 def _run(first: FetchedBatch, following: Iterable[FetchedBatch]) -> list[FetchedBatch]:

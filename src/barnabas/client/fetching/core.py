@@ -337,7 +337,7 @@ class FetchCore:
     def _records(self, batch: FetchedBatch) -> list[Record]:
         header, name = batch.header, (batch.topic, batch.partition)
         try:
-            if not crc_valid(batch.data, batch.at, header.size):
+            if not batch.intact:
                 raise CorruptRecord("the batch does not match its CRC")
             limit = self._config.max_inflated_batch_bytes
             records = read_records(batch.data, batch.at, limit=limit)
