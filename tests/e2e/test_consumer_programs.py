@@ -107,3 +107,19 @@ def test_ctrl_c_beside_handlers_commits_what_they_have_done(node: Served) -> Non
             print(len(done) > 100, consumer.committed((topic, 0))[topic, 0].offset == len(done))
     """
     assert run(node, "handlers", body, records=5_000) == ["True True"]
+
+
+def test_the_consumers_thread_writes_without_pythons_lock(node: Served) -> None:
+    body = """
+    writers, write = set(), os.write  # unlike uvloop's, this one leaves the lock to others
+
+    def noted(descriptor, data):
+        writers.add(threading.current_thread().name)
+        return write(descriptor, data)
+
+    os.write = noted
+    with Consumer(topic, **options) as consumer:
+        next(iter(consumer))
+    print(*writers)
+    """
+    assert run(node, "unlocked", body) == ["barnabas-consumer"]

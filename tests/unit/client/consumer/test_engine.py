@@ -57,6 +57,17 @@ async def fill(cluster: Cluster, *partitions: int) -> None:
             await (await sender.send("t", b"x", partition=partition))
 
 
+async def with_one_ready(cluster: Cluster, node: FakeNode) -> Engine:
+    """An engine that has fetched one record just now."""
+    await fill(cluster, 0)
+    engine = engine_of(cluster, node)
+    await engine.open()
+    await engine.use([P0])
+    while not engine.ready:
+        await cluster.ports.clock.sleep(1)
+    return engine
+
+
 def test_changes_that_come_before_their_partitions_are_not_overtaken() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         engine = engine_of(cluster, node)
@@ -173,12 +184,7 @@ def test_errors_that_nobody_asks_for_do_not_pile_up() -> None:
 @pytest.mark.parametrize("asked", [True, False])
 def test_the_next_request_waits_until_the_application_has_what_little_came(asked: bool) -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
-        await fill(cluster, 0)
-        engine = engine_of(cluster, node)
-        await engine.open()
-        await engine.use([P0])
-        while not engine.ready:
-            await cluster.ports.clock.sleep(1)
+        engine = await with_one_ready(cluster, node)
         fetches = node.seen.count("Fetch")
         assert not engine._fetcher._busy
         if asked:
@@ -196,12 +202,7 @@ def test_the_next_request_waits_until_the_application_has_what_little_came(asked
 @pytest.mark.parametrize("steady", [True, False])
 def test_the_next_request_does_not_wait_in_a_steady_stream(steady: bool) -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
-        await fill(cluster, 0)
-        engine = engine_of(cluster, node)
-        await engine.open()
-        await engine.use([P0])
-        while not engine.ready:
-            await cluster.ports.clock.sleep(1)
+        engine = await with_one_ready(cluster, node)
         assert not engine._fetcher._busy
         await cluster.ports.clock.sleep(LITTLE_MS if steady else QUIET_MS + 1)
         engine._fetcher.go_on(1)
