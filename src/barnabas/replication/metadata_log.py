@@ -28,7 +28,7 @@ from barnabas.ports import Clock, Executor, Random
 from barnabas.raft.effects import BecameLeader, LeaderChanged, Send
 from barnabas.raft.events import LogDurable, ResignAsked, Started
 from barnabas.raft.node import QuorumNode, QuorumSettings
-from barnabas.raft.types import NO_NODE, ReplicaKey, Voter, VoterSet
+from barnabas.raft.types import NO_NODE, Endpoint, ReplicaKey, Voter, VoterSet
 from barnabas.records.batch import read_header
 from barnabas.records.control import ControlType, build_control
 from barnabas.replication.membership import Membership
@@ -39,6 +39,7 @@ from barnabas.replication.metadata_reads import MetadataReads, QuorumLogView
 from barnabas.replication.quorum_driver import QuorumDriver
 from barnabas.replication.snapshot_writer import SnapshotWriter
 from barnabas.replication.snapshotter import SnapshotSettings
+from barnabas.replication.store import ActiveController, Publisher
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.kraft_version_record import KRaftVersionRecord
@@ -47,7 +48,6 @@ from barnabas.wire.messages.leader_change_message import Voter as ChangeVoter
 
 T = TypeVar("T")
 ControlMessages = Sequence[tuple[ControlType, Message]]
-Publisher = Callable[[MetadataImage, MetadataImage, MetadataDelta], None]
 
 SEGMENT_BYTES = 1 << 30
 SEGMENT_MS = 604_800_000
@@ -151,6 +151,9 @@ class MetadataLog:
         self._writer = writer
         self._on_failed = on_failed
         self._publishers: list[Publisher] = []
+        self._watchers: list[Callable[[ActiveController], None]] = []
+        self._endpoints: tuple[Endpoint, ...] = ()
+        self.controller = ActiveController()
         self._progress: list[Callable[[], None]] = []
         self._pending_image = self._image = MetadataImage.empty()
         self._waiting: deque[_Commit] = deque()
@@ -210,6 +213,27 @@ class MetadataLog:
         """
         self._publishers.append(publisher)
 
+    @property
+    def active(self) -> bool:
+        """Whether this node is the active controller."""
+        return self.controller.node_id == self.settings.quorum.own.id
+
+    def on_controller_change(self, callback: Callable[[ActiveController], None]) -> None:
+        """Call `callback` whenever `controller` has changed."""
+        self._watchers.append(callback)
+
+    def advertise(self, endpoints: Sequence[Endpoint]) -> None:
+        """Say where other nodes reach this node's controller listeners."""
+        self._endpoints = tuple(endpoints)
+
+    async def caught_up(self) -> None:
+        """Return once the image holds all that is committed."""
+        if self._activated is not None:
+            await self._activated
+
+    async def resign(self) -> None:
+        """The only voter has nobody to hand over to."""
+
     def on_progress(self, callback: Callable[[], None]) -> None:
         """Call `callback` when a parked fetch may have more to get: records or high watermark."""
         self._progress.append(callback)
@@ -241,6 +265,8 @@ class MetadataLog:
     async def stop(self) -> None:
         """Resign, make everything durable and leave the directory as after a clean stop."""
         self._stopping = True
+        if not self._opened:
+            return
         self._driver.feed(ResignAsked())
         self._driver.stop()
         await self._snapshot_writer.stop()
@@ -267,7 +293,11 @@ class MetadataLog:
     # Commands
 
     async def submit(
-        self, decide: Callable[[MetadataImage], Deciding[T]], pace: Pace | None = None
+        self,
+        decide: Callable[[MetadataImage], Deciding[T]],
+        pace: Pace | None = None,
+        *,
+        urgent: bool = False,
     ) -> T:
         """Decide on everything appended so far, append, and reply when that is committed and
         published. A large change is worked out at `pace`; later decisions wait meanwhile.
@@ -277,7 +307,7 @@ class MetadataLog:
         StorageError when the directory fails before the commit.
         """
         async with self._deciding:
-            response = await paced(self._decide(decide), pace)
+            response = await paced(self._decide(decide), None if urgent else pace)
         if self._waiting:
             # Without records, too: what it was decided on is not committed yet, and who is told
             # must not see it undone. Shielded: others may wait for the same batch.
@@ -394,6 +424,9 @@ class MetadataLog:
             self._snapshot_writer.maybe_start(self._image)
         if not self._waiting and self._activated is not None and not self._activated.done():
             self._activated.set_result(None)
+            self.controller = ActiveController(self._leader_id, self.leader_epoch)
+            for watcher in self._watchers:
+                watcher(self.controller)
         self._tell_progress()
 
     def send(self, effect: Send) -> None:
