@@ -25,7 +25,7 @@ import cramjam
 from barnabas.records.batch import HEADER, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import XERIAL_MAGIC, Codec, compress
-from barnabas.server.limits import ELEMENTS_OF, MEMBER_GONE_MS
+from barnabas.server.requests.limits import ELEMENTS_OF, MEMBER_GONE_MS
 from barnabas.wire.apis import API
 from barnabas.wire.codec import decode, encode
 from barnabas.wire.messages.produce_response import ProduceResponse

@@ -8,14 +8,14 @@ from importlib import import_module
 __version__ = "0.1.0"
 
 _PLACES = {
-    "Admin": "barnabas.client.admin.face",
+    "Admin": "barnabas.client.admin.api",
     "AdminError": "barnabas.client.admin.errors",
     "Column": "barnabas.client.column",
-    "CommitRefused": "barnabas.client.consumer.leases",
-    "Consumer": "barnabas.client.consumer.face",
+    "CommitRefused": "barnabas.client.consumer.subscription_state",
+    "Consumer": "barnabas.client.consumer.api",
     "Event": "barnabas.client.consumer.records",
-    "OffsetAndMetadata": "barnabas.client.consumer.leases",
-    "Producer": "barnabas.client.producer.face",
+    "OffsetAndMetadata": "barnabas.client.consumer.subscription_state",
+    "Producer": "barnabas.client.producer.api",
     "RebalanceListener": "barnabas.client.consumer.running",
     "RecordMetadata": "barnabas.client.producer.deliveries",
     "Reject": "barnabas.client.processing.failures",

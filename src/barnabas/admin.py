@@ -41,7 +41,7 @@ from barnabas.client.admin.transactions import (
     TransactionDescription,
     TransactionListing,
 )
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.security.operations import Operation
 from barnabas.wire.errors import ErrorCode, KafkaError

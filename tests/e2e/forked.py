@@ -113,7 +113,7 @@ def _fork(control: socket.socket) -> int:
 def _serve(control: socket.socket) -> None:
     for found in pkgutil.iter_modules(commands.__path__, f"{commands.__name__}."):
         import_module(found.name)
-    import_module("barnabas.client.admin.face")
+    import_module("barnabas.client.admin.api")
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
     gc.freeze()  # a collection would copy every page
     result = _fork(control)

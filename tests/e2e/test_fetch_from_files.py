@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from barnabas.host.span import HostSpan
+from barnabas.host.file_region import HostFileRegion
 from barnabas.log.read import SPAN_BYTES
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
@@ -14,13 +14,13 @@ from barnabas.testing import Broker
 
 def test_what_is_much_leaves_from_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes: list[int] = []
-    send = HostSpan.send
+    send = HostFileRegion.send
 
-    def noted(span: HostSpan, descriptor: int) -> int:
+    def noted(span: HostFileRegion, descriptor: int) -> int:
         sizes.append(len(span))
         return send(span, descriptor)
 
-    monkeypatch.setattr(HostSpan, "send", noted)
+    monkeypatch.setattr(HostFileRegion, "send", noted)
     values = [b"%06d" % number + bytes(994) for number in range(5_000)]
     with Broker({"log.segment.bytes": "1048576"}, directory=tmp_path) as broker:
         for compression in ("none", "lz4"):

@@ -12,7 +12,7 @@ from unittest import mock
 
 from barnabas.client.errors import ConnectionLost
 from barnabas.records.builder import build_batch
-from barnabas.server.coordinators.repeats import KnownRequests
+from barnabas.server.coordinators.fast_path import KnownRequests
 from barnabas.server.handlers import produce
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse

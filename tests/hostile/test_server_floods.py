@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from barnabas.records.builder import build_batch
-from barnabas.server.limits import ELEMENTS_OF
+from barnabas.server.requests.limits import ELEMENTS_OF
 from barnabas.wire import codec
 from barnabas.wire.apis import API
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest

@@ -12,7 +12,7 @@ import pytest
 from barnabas.records.batch import write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec, compress
-from barnabas.server.append import INFLATED_BYTES
+from barnabas.server.replicas.append import INFLATED_BYTES
 from barnabas.wire.errors import ErrorCode
 from tests.hostile.target import MEBIBYTE, Target, now_ms, produce
 

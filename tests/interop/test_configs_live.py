@@ -25,7 +25,7 @@ from barnabas.metadata.image.configs import BROKER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.metadata.image.features import FeaturesImage
 from barnabas.metadata.image.topics import Topic, TopicsImage
 from barnabas.metadata.record_types import ConfigRecord, RegisterBrokerRecord
-from barnabas.server.config_schema import NodeConfigSchema
+from barnabas.server.controller.config_schema import NodeConfigSchema
 from barnabas.wire.messages.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,

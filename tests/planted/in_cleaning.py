@@ -62,7 +62,7 @@ BUGS = (
     Bug(
         "old aborted transactions",
         "One that ended before the dirty part hides its producer's next transaction.",
-        "log/cleaning/work.py",
+        "log/cleaning/compactor.py",
         "if txn.last_offset >= plan.first_dirty]",
         "if True]",
         (CLEAN + "test_a_transaction_that_was_aborted_long_ago_says_nothing_of_the_next",),
@@ -86,7 +86,7 @@ BUGS = (
     Bug(
         "cleaned beyond what is stable",
         "A segment with records of an open transaction is cleaned.",
-        "log/cleaning/choice.py",
+        "log/cleaning/selection.py",
         "bound = min(facts.stable, facts.segments[-1].base)",
         "bound = facts.segments[-1].base",
         (
@@ -97,7 +97,7 @@ BUGS = (
     Bug(
         "the checkpoint is believed",
         "A checkpoint beyond the end of the log counts.",
-        "log/cleaning/choice.py",
+        "log/cleaning/selection.py",
         "return checkpoint if facts.start <= checkpoint <= facts.end else facts.start",
         "return checkpoint",
         (CHOICE + "test_where_it_is_dirty",),

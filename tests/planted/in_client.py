@@ -89,7 +89,7 @@ BUGS = (
     Bug(
         "the same memory twice",
         "What waits for its topic still counts once it is in a batch.",
-        "client/producer/parking.py",
+        "client/producer/awaiting_metadata.py",
         "            self._records.buffered_bytes -= _size(record)\n",
         "",
         (SENDER + "test_a_record_waits_for_its_topic_in_order",),

@@ -14,7 +14,7 @@ BUGS = (
     Bug(
         "an automatic commit takes back a manual one",
         "What is processed is less than what was told to commit: the group repeats it.",
-        "client/consumer/leases.py",
+        "client/consumer/subscription_state.py",
         "if offset > self.committed:",
         "if offset != self.committed:",
         (LEASES + "test_what_is_committed_is_not_committed_again_and_never_goes_back",),
@@ -22,7 +22,7 @@ BUGS = (
     Bug(
         "a commit passes another thread's events",
         "Threads share a consumer; one asks for more, and what the others work on is committed.",
-        "client/consumer/leases.py",
+        "client/consumer/subscription_state.py",
         "offset, progress = min(offset, *held), None",
         "progress = None",
         (LEASES + "test_no_commit_passes_what_a_thread_holds",),
@@ -30,7 +30,7 @@ BUGS = (
     Bug(
         "late commits pass",
         "An application that held an event when its partition went commits over the new owner.",
-        "client/consumer/leases.py",
+        "client/consumer/subscription_state.py",
         "        if missing:\n            raise CommitRefused(missing)\n",
         "",
         (LEASES + "test_commits_for_what_is_gone_are_refused",),
@@ -38,7 +38,7 @@ BUGS = (
     Bug(
         "an event of a partition that just went",
         "The application is given what somebody else is given, too.",
-        "client/consumer/leases.py",
+        "client/consumer/subscription_state.py",
         "            if self.token is not token:\n                return False\n",
         "",
         (HAND + "test_what_goes_while_it_is_reached_for_stays_unhanded",),
@@ -46,7 +46,7 @@ BUGS = (
     Bug(
         "a loop goes on behind a seek",
         "Events that go one by one still pass when their partition is paused, sought or gone.",
-        "client/consumer/leases.py",
+        "client/consumer/subscription_state.py",
         "            self._turnstile.shut()\n",
         "",
         (HAND + "test_a_seek_forgets_what_was_there",),

@@ -72,7 +72,7 @@ BUGS = (
     Bug(
         "an assignment at every join",
         "The interval between assignments is not kept.",
-        "groups/consumer/target.py",
+        "groups/consumer/target_computation.py",
         "if group.assignment_epoch >= group_epoch or not _is_time(state, group, now):",
         "if group.assignment_epoch >= group_epoch:",
         (BEAT + "test_an_assignment_is_kept_for_its_interval",),

@@ -19,7 +19,7 @@ BUGS = (
     Bug(
         "the short way knows no generations",
         "A member of an earlier generation goes on committing with the bytes that it always sent.",
-        "groups/known.py",
+        "groups/fast_path.py",
         "and group.generation == self.generation",
         "and group.generation >= self.generation",
         (REPEATS + "test_a_former_generation_is_told_so",),
@@ -27,7 +27,7 @@ BUGS = (
     Bug(
         "the short way forgets the topic's id",
         "Offsets of a topic that was deleted are committed for the new one under its name.",
-        "server/coordinators/repeats.py",
+        "server/coordinators/fast_path.py",
         "or topics.get(topic.name) is not topic",
         "or topic.name not in topics",
         (REPEATS + "test_a_topic_that_is_gone_or_another_one_is_noticed",),
@@ -35,7 +35,7 @@ BUGS = (
     Bug(
         "tags are taken for an offset",
         "The start of a commit with unknown tags is remembered: a later one is misread.",
-        "server/coordinators/repeats.py",
+        "server/coordinators/fast_path.py",
         "or part.unknown_tags",
         "or False",
         (REPEATS + "test_what_is_not_quite_the_same_takes_the_long_way[9]",),
@@ -43,7 +43,7 @@ BUGS = (
     Bug(
         "a heartbeat that counts for nothing",
         "Heartbeats on the short way are answered, and the session ends all the same.",
-        "server/coordinators/repeats.py",
+        "server/coordinators/fast_path.py",
         "        runtime.timers.set(known.timer, request.began_ns // _MS + session_ms)\n",
         "",
         (REPEATS + "test_a_sign_of_life_begins_a_new_session[heartbeat]",),
@@ -138,7 +138,7 @@ BUGS = (
     Bug(
         "a load never pauses",
         "A shard of very many records is loaded in one go: nobody else is served meanwhile.",
-        "server/coordinators/turns.py",
+        "server/scheduling/turns.py",
         "return self._looks >= LOOKS or self._turns.over(self._end_ns)",
         "return False",
         (
@@ -149,7 +149,7 @@ BUGS = (
     Bug(
         "a load does not let events pass",
         "While offsets are loaded, each event waits in every turn of the loop that it goes through.",
-        "server/coordinators/turns.py",
+        "server/scheduling/turns.py",
         "while self._patience.lets_pass:",
         "while False:",
         (

@@ -123,7 +123,7 @@ BUGS = (
     Bug(
         "a checkpoint forgets a name",
         "The list of aborted transactions is synced, and its name is not: a power cut takes it.",
-        "log/settle.py",
+        "log/flush.py",
         "return self._segment.has_txns and not self._clean_indexes",
         "return False",
         (ABORTED + "test_a_checkpoint_makes_the_index_durable_by_name",),
@@ -270,7 +270,7 @@ BUGS = (
     Bug(
         "epochs not checkpointed",
         "The recovery point moves without the leader epochs on disk.",
-        "log/settle.py",
+        "log/flush.py",
         "self._epochs = text if text != log.epochs_written else None",
         "self._epochs: str | None = None",
         (KEEP + "test_epochs_are_on_disk_before_the_recovery_point_passes_them",),
@@ -278,7 +278,7 @@ BUGS = (
     Bug(
         "recovery point ahead of the data",
         "The recovery point moves to the end of the log, beyond what the checkpoint made durable.",
-        "log/settle.py",
+        "log/flush.py",
         "log.recovery_point = max(log.recovery_point, self.offset)",
         "log.recovery_point = log.end_offset",
         (KEEP + "test_a_checkpoint_covers_what_was_durable_when_it_began",),
@@ -286,7 +286,7 @@ BUGS = (
     Bug(
         "recovery point before the indexes",
         "The recovery point moves before the index files below it are synced.",
-        "log/settle.py",
+        "log/flush.py",
         "disk.sync_files(files)",
         "disk.sync_files(files[2:])",
         (KEEP + "test_every_crash_of_a_scripted_run",),
@@ -425,7 +425,7 @@ BUGS = (
     Bug(
         "partition made without its name",
         "The directory of a new partition may vanish in a power cut after records were acknowledged.",
-        "log/making.py",
+        "log/creation.py",
         'for parent in sorted({path.rpartition("/")[0] for path, _ in new}):\n'
         "        disk.sync_dir(parent)",
         "del files",

@@ -11,7 +11,7 @@ BUGS = (
     Bug(
         "a record counts as done when it begins",
         "A crash loses what was at work.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "            work.running = True\n",
         "            work.running = True\n            part.open.pop(work.event.offset)\n",
         (LANES + "test_the_position_is_the_first_that_is_not_done",),
@@ -19,7 +19,7 @@ BUGS = (
     Bug(
         "two records of a key at work",
         "A key's order is lost.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "        elif lane in self._lanes:\n",
         "        elif lane in self._lanes and self._order == 'partition':\n",
         (LANES + "test_records_of_a_key_come_one_after_the_other",),
@@ -27,7 +27,7 @@ BUGS = (
     Bug(
         "what is done and not committed is not in flight",
         "A crash repeats more than may be in flight.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "limits.concurrency and self.running + self.done < limits.in_flight",
         "limits.concurrency",
         (LANES + "test_no_more_is_begun_and_not_committed_than_may_be_in_flight",),
@@ -35,7 +35,7 @@ BUGS = (
     Bug(
         "a commit settles what ended after it began",
         "A crash repeats more than may be in flight.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "                part.done -= done\n                self.done -= done\n",
         "                self.done -= part.done\n                part.done = 0\n",
         (LANES + "test_a_commit_settles_only_what_it_covers",),
@@ -43,7 +43,7 @@ BUGS = (
     Bug(
         "what an earlier owner has done is forgotten",
         "A commit that follows tells less than the one before; the next crash repeats it.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "[offset for offset in self.known.missing if offset >= self.reached]",
         "[]",
         (LANES + "test_what_an_earlier_owner_has_done_is_told_on_before_it_is_read",),
@@ -51,7 +51,7 @@ BUGS = (
     Bug(
         "more is begun than a commit can tell of",
         "Metadata has a bound: what does not fit is repeated after a crash.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "        return self.pairs + self.running < RUNS_FIT\n",
         "        return True\n",
         (LANES + "test_what_is_done_always_fits_into_a_commit",),
@@ -59,7 +59,7 @@ BUGS = (
     Bug(
         "a partition that comes back does not wait",
         "Its first record of a key is worked on beside an older one that has not ended.",
-        "client/processing/lanes.py",
+        "client/processing/key_scheduler.py",
         "        part.gone = True\n",
         "        part.gone = True\n        self._lanes.clear()\n",
         (LANES + "test_a_partition_that_comes_back_waits_for_what_is_still_at_work_of_a_key",),

@@ -22,7 +22,7 @@ BUGS = (
     Bug(
         "no patience with events",
         "What may wait works in each of the turns that an event goes through.",
-        "server/foreground.py",
+        "server/scheduling/foreground.py",
         "begun == self._seen or",
         "begun >= self._seen or",
         ("tests/unit/server/test_foreground.py::test_an_event_passes_those_who_have_time",),
@@ -42,7 +42,7 @@ BUGS = (
     Bug(
         "a repeated Fetch that is another",
         "A Fetch with another limit for its partition gets as much as the one before.",
-        "server/repeated_fetch.py",
+        "server/replicas/repeated_fetch.py",
         "and frame.endswith(self._after)",
         "and frame.endswith(self._after[-1:])",
         ("tests/unit/server/test_repeated_fetch.py::test_only_the_offset_may_be_another",),
@@ -50,7 +50,7 @@ BUGS = (
     Bug(
         "news after the answer was foreseen",
         "Who reads on is told what was so before the last event.",
-        "server/foresight.py",
+        "server/replicas/foresight.py",
         "operation.session.waiter = self._in_vain",
         "operation.session.waiter = None",
         ("tests/unit/server/test_foresight.py::test_news_are_told_at_once",),
@@ -58,7 +58,7 @@ BUGS = (
     Bug(
         "acknowledged before the sync",
         "The high watermark follows what is written, not what is synced.",
-        "server/hosted_partition.py",
+        "server/replicas/partition.py",
         'safe = log.durable_offset if config.ack_mode == "synced" else log.written_offset',
         "safe = log.written_offset",
         (SEEDS,),
@@ -75,7 +75,7 @@ BUGS = (
     Bug(
         "acknowledged one early",
         "acks=all is answered when the high watermark is one record short.",
-        "server/hosted_partition.py",
+        "server/replicas/partition.py",
         "while waiting and waiting[0][0] <= high_watermark:",
         "while waiting and waiting[0][0] <= high_watermark + 1:",
         (
@@ -85,7 +85,7 @@ BUGS = (
     Bug(
         "read beyond the high watermark",
         "Consumers are given records that may still be lost.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "upper = result.last_stable_offset if self.committed_only else result.high_watermark\n"
         "        budget",
         "upper = result.last_stable_offset if self.committed_only else hosted.log.end_offset\n"
@@ -96,7 +96,7 @@ BUGS = (
     Bug(
         "aborted transactions not named",
         "read_committed consumers are not told which records to leave out.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "at_least_one=first,\n                aborted=self.committed_only,",
         "at_least_one=first,\n                aborted=False,",
         (FETCH + "test_read_committed_stops_at_open_transactions_and_names_aborted_ones",),
@@ -104,7 +104,7 @@ BUGS = (
     Bug(
         "session forgets a partition",
         "A partition that had no room in a response is not looked at again until it changes.",
-        "server/fetch_sessions.py",
+        "server/replicas/fetch_sessions.py",
         "(unread and not told) or ",
         "",
         (FETCH + "test_sessions_take_turns_between_partitions",),
@@ -112,7 +112,7 @@ BUGS = (
     Bug(
         "session is not told",
         "A long poll does not hear of new records of its partition.",
-        "server/fetch_sessions.py",
+        "server/replicas/fetch_sessions.py",
         "partition.hosted = hosted\n"
         "            if hosted is not None:\n"
         "                hosted.watch(self, key)",
@@ -122,7 +122,7 @@ BUGS = (
     Bug(
         "nothing beside those who do not read",
         "Clients that do not read their answers keep everybody else from the smallest event.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "budget -= max(0, self._response_bytes - FETCH_CROWDED_BYTES)",
         "budget = 0",
         (FETCH + "test_without_room_for_answers_small_batches_still_arrive",),
@@ -130,7 +130,7 @@ BUGS = (
     Bug(
         "a part of a batch counts for nothing",
         "Who waits for as much as it may get waits in vain: the rest of a batch, which is not sent, is missing.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "look.taken += found.withheld",
         "look.enough = False",
         (
@@ -141,7 +141,7 @@ BUGS = (
     Bug(
         "the next request waits for the one behind it",
         "Who once sent byte by byte is read late for ever: the kernel goes on collecting.",
-        "server/framing.py",
+        "server/network/framing.py",
         "self._expect(frame, 1)\n",
         "self._memory.limit\n",
         (TRICKLE + "test_who_sends_byte_by_byte_is_read_when_the_rest_is_there",),
@@ -149,7 +149,7 @@ BUGS = (
     Bug(
         "session waits for nobody",
         "A lost connection takes away the waiter of the next poll of its session.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "if self.session.waiter == self._wake:",
         "if self.session.waiter is not None:",
         (FETCH + "test_a_lost_connection_does_not_take_the_next_poll_of_its_session_with_it",),
@@ -157,7 +157,7 @@ BUGS = (
     Bug(
         "former failure remembered",
         "A partition that was deleted while it was opened cannot be used when it comes again.",
-        "server/partitions.py",
+        "server/replicas/partition_table.py",
         "if key not in self._dropped:",
         "if key is not self._dropped:",
         (
@@ -168,7 +168,7 @@ BUGS = (
     Bug(
         "session keeps its epoch",
         "A fetch session takes the same request twice.",
-        "server/fetch_sessions.py",
+        "server/replicas/fetch_sessions.py",
         "session.epoch = next_epoch(epoch)",
         "session.epoch = epoch",
         (SESSIONS + "test_a_session_is_found_and_advances",),
@@ -176,7 +176,7 @@ BUGS = (
     Bug(
         "a read is begun in one go",
         "Thousands of small requests of one read hold the loop together.",
-        "server/framing.py",
+        "server/network/framing.py",
         "left -= 1",
         "pass",
         (FRAMING + "test_one_read_begins_few_requests_in_each_turn_of_the_loop",),
@@ -184,7 +184,7 @@ BUGS = (
     Bug(
         "a backlog is begun in one go",
         "What waited for one answer holds the loop, however much it is.",
-        "server/connection.py",
+        "server/network/connection.py",
         "left -= 1",
         "pass",
         (FRAMING + "test_what_waited_for_an_answer_begins_in_few_requests_at_a_time",),
@@ -192,7 +192,7 @@ BUGS = (
     Bug(
         "answers out of order",
         "An answer that is there at once overtakes those of earlier requests.",
-        "server/connection.py",
+        "server/network/connection.py",
         "elif self.pending:\n            request.payload = payload",
         "elif self._pending_other:\n            request.payload = payload",
         (CONNECTION + "test_an_immediate_answer_waits_for_earlier_ones",),
@@ -200,7 +200,7 @@ BUGS = (
     Bug(
         "anything overtakes a commit",
         "Requests of any kind begin while a commit is not answered.",
-        "server/connection.py",
+        "server/network/connection.py",
         "or OVERLAP[frame[5]] != OVERLAP[pending[-1].api_key]",
         "",
         (CONNECTION + "test_heartbeats_and_commits_overlap_each_other_and_nothing_else",),
@@ -208,7 +208,7 @@ BUGS = (
     Bug(
         "produce overtakes produce",
         "A batch whose records are checked off the loop is overtaken by the next one.",
-        "server/connection.py",
+        "server/network/connection.py",
         "self._pending_other |= request.exclusive",
         "pass",
         (CONNECTION + "test_an_exclusive_produce_is_not_overtaken",),
@@ -216,7 +216,7 @@ BUGS = (
     Bug(
         "whole frames cost nothing",
         "Produce requests that wait for a slow disk may fill the memory, one for each connection.",
-        "server/memory_budget.py",
+        "server/network/memory_budget.py",
         "if self.parked > PARKED_BYTES:",
         "if self.parked > PARKED_BYTES * PARKED_BYTES:",
         (
@@ -227,7 +227,7 @@ BUGS = (
     Bug(
         "a poll keeps its request",
         "A long poll holds the bytes of its request for as long as its client likes.",
-        "server/connection.py",
+        "server/network/connection.py",
         "request.forget_frame()\n                return",
         "return",
         (MEMORY + "test_a_request_that_waits_does_not_keep_its_bytes",),
@@ -235,7 +235,7 @@ BUGS = (
     Bug(
         "the end before the answers",
         "A client that ends its half of the connection misses the answers to what it has asked.",
-        "server/connection.py",
+        "server/network/connection.py",
         "if self._ended and not (self.pending or self.backlog or self._uncut):",
         "if self._ended:",
         (
@@ -246,7 +246,7 @@ BUGS = (
     Bug(
         "members wait when they are gone",
         "The connection of a member that is gone stays open until the others have joined.",
-        "server/connection.py",
+        "server/network/connection.py",
         "elif self.outbox.transport is not None:",
         "elif self.outbox.transport is None:",
         (
@@ -257,7 +257,7 @@ BUGS = (
     Bug(
         "parts without a sum",
         "A request that is decided in parts may write any number of records.",
-        "server/parts.py",
+        "server/controller/chunked_changes.py",
         "total += more if",
         "total = more if",
         (
@@ -288,8 +288,8 @@ BUGS = (
         "acks=0 answered",
         "A refused batch of an acks=0 producer is answered, which it takes for a later answer.",
         "server/handlers/produce.py",
-        "return _answer(broker, PendingProduce(broker, request, [outcome], acks), request, acks, 0)",
-        "return PendingProduce(broker, request, [outcome], acks).answer()",
+        "return _answer(broker, DelayedProduce(broker, request, [outcome], acks), request, acks, 0)",
+        "return DelayedProduce(broker, request, [outcome], acks).answer()",
         (
             PRODUCE
             + "test_a_failure_on_the_fast_path_closes_the_connection_of_an_acks_none_producer",
@@ -298,7 +298,7 @@ BUGS = (
     Bug(
         "waits at a partition that is gone",
         "A request waits for an acknowledgement of a partition that was deleted meanwhile.",
-        "server/pending_produce.py",
+        "server/replicas/delayed_produce.py",
         "if hosted.gone:",
         "if hosted.gone and acks == ACKS_NONE:",
         (PRODUCE + "test_a_partition_that_goes_while_others_are_checked_is_answered",),
@@ -322,7 +322,7 @@ BUGS = (
     Bug(
         "connections take the files of logs",
         "Clients may open so many connections that a log cannot open its files and fails.",
-        "server/connection_limits.py",
+        "server/network/connection_limits.py",
         "if self._most is not None and self._total > self._most:",
         "if self._most is not None and self._total < 0:",
         (CONNECTION + "test_open_files_bound_connections_whatever_is_configured",),
@@ -330,7 +330,7 @@ BUGS = (
     Bug(
         "sessions without bound",
         "Fetch sessions remember as many partitions as clients can think of.",
-        "server/fetch_sessions.py",
+        "server/replicas/fetch_sessions.py",
         "over = self.partitions + size - self.partitions_max",
         "over = 0",
         (FETCH + "test_sessions_remember_a_bounded_number_of_partitions",),
@@ -338,7 +338,7 @@ BUGS = (
     Bug(
         "damage told as a failing disk",
         "A reader of a damaged batch is told to ask for metadata, and asks for ever.",
-        "server/fetching.py",
+        "server/replicas/delayed_fetch.py",
         "if isinstance(failure, LogDamaged):",
         "if isinstance(failure, OffsetOutOfRange):",
         (FETCH + "test_damage_in_a_file_is_told_and_the_rest_is_served",),
@@ -346,7 +346,7 @@ BUGS = (
     Bug(
         "time of append not in the index",
         "With LogAppendTime the indexes hold the time that the producer claimed.",
-        "server/append.py",
+        "server/replicas/append.py",
         "max_timestamp=now_ms, attributes",
         "attributes",
         (FETCH + "test_times_of_append_are_what_is_looked_for",),
@@ -354,7 +354,7 @@ BUGS = (
     Bug(
         "deleted topic's files served",
         "A topic that is created anew finds the records of the one that was deleted.",
-        "server/hosting.py",
+        "server/replicas/replica_manager.py",
         "if opened.topic_id is not None and opened.topic_id != topic.id:",
         "if opened.topic_id is None and opened.topic_id != topic.id:",
         (
@@ -428,7 +428,7 @@ BUGS = (
     Bug(
         "what comes during a slow look",
         "An event that comes while a Fetch reads from the disk is told when the next one comes.",
-        "server/fetch_sessions.py",
+        "server/replicas/fetch_sessions.py",
         " or key in self.news",
         "",
         (

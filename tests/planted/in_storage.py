@@ -64,7 +64,7 @@ BUGS = (
     Bug(
         "missing partition begins anew",
         "What is in a directory that is offline is made once more, empty, in another.",
-        "server/hosting.py",
+        "server/replicas/replica_manager.py",
         "if key not in self._retiring and manager.any_offline:",
         "if key not in self._retiring and not manager.live:",
         (DIRECTORIES + "test_a_missing_directory_is_offline_and_nothing_begins_anew_in_its_place",),
@@ -72,7 +72,7 @@ BUGS = (
     Bug(
         "unmounted directory formatted",
         "The empty mount point of a disk that is away becomes a new log directory.",
-        "server/placements.py",
+        "server/replicas/directory_assignments.py",
         "missing = next(self._missing(), None) if empty else None",
         "missing = None",
         (DIRECTORIES + "test_a_missing_directory_is_offline_and_nothing_begins_anew_in_its_place",),
@@ -91,7 +91,7 @@ BUGS = (
     Bug(
         "the wrong twin",
         "Of a partition in two directories the one of a deleted topic is served.",
-        "server/placements.py",
+        "server/replicas/directory_assignments.py",
         "return meant[0] if meant else first",
         "return first if first not in meant else second",
         (

@@ -96,7 +96,7 @@ BUGS: Final = (
     Bug(
         "guard not asked for",
         "Records that were verified before the marker are appended behind it.",
-        "server/append.py",
+        "server/replicas/append.py",
         "code, duplicate = log.producers.check(header, guard, verify=verified)",
         "code, duplicate = log.producers.check(header, guard, verify=False)",
         (NODE + "test_old_bug_a_delayed_produce_of_a_plain_transaction_opens_no_hanging_one",),
@@ -112,7 +112,7 @@ BUGS: Final = (
     Bug(
         "transactional records without an id",
         "Who names no transactional id may write in a transaction that is open.",
-        "server/append.py",
+        "server/replicas/append.py",
         "if header.is_transactional:  # nobody has asked whether its client may",
         "if False:",
         (NODE + "test_records_of_a_transaction_need_its_id_in_the_request",),
@@ -120,7 +120,7 @@ BUGS: Final = (
     Bug(
         "the group never hears of the marker",
         "Offsets of a committed transaction stay undecided until the node restarts.",
-        "server/markers.py",
+        "server/coordinators/markers.py",
         "if not appended.error and hosted.topic == CONSUMER_OFFSETS:",
         "if appended.error and hosted.topic == CONSUMER_OFFSETS:",
         (OFFSETS + "test_offsets_count_with_their_transaction_or_not_at_all",),

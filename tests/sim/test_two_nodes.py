@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from barnabas.client.admin.face import Admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
 from barnabas.client.fetching.fetcher import Fetcher

@@ -15,12 +15,12 @@ from barnabas.cli.formats import as_text
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
+from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges, decode, encode
 from barnabas.client.processing.dead_letters import Reason, read_reason
-from barnabas.client.processing.gaps import NOTHING, Gaps, decode, encode
 from barnabas.records.record import Record
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -96,7 +96,9 @@ def parse_filter(text: str) -> Filter:
 class Sent:
     """Which letters of a topic were sent back."""
 
-    def __init__(self, known: Mapping[int, tuple[int, Gaps]], firsts: Mapping[int, int]) -> None:
+    def __init__(
+        self, known: Mapping[int, tuple[int, CompletedRanges]], firsts: Mapping[int, int]
+    ) -> None:
         self._open: dict[int, set[int]] = {}
         self._firsts = dict(firsts)
         self._known = dict(known)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError

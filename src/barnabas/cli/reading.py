@@ -17,9 +17,9 @@ from barnabas.cli.output import note
 from barnabas.cli.positions import Anchor, Start, clamp
 from barnabas.cli.progress import ProgressBar
 from barnabas.client.consumer.blocking import Consumer
-from barnabas.client.consumer.leases import CommitRefused
 from barnabas.client.consumer.records import Batch
 from barnabas.client.consumer.running import RebalanceListener
+from barnabas.client.consumer.subscription_state import CommitRefused
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.records.record import Record

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from barnabas.cli.options import parse_bootstrap
-from barnabas.client.admin.face import Admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ClientConfig
 from barnabas.host import new_event_loop, open_ports

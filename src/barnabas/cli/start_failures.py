@@ -9,7 +9,7 @@ from barnabas.config.broker import BrokerConfig
 from barnabas.config.values import ConfigError
 from barnabas.log.directory import BadDirectory
 from barnabas.metadata.errors import MetadataError
-from barnabas.server.listening import CannotListen
+from barnabas.server.network.errors import CannotListen
 from barnabas.wire.errors import KafkaError
 
 

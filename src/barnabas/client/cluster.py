@@ -13,7 +13,7 @@ from barnabas.client.connection import Connection
 from barnabas.client.dialer import Dialer
 from barnabas.client.errors import CannotConnect, ClientError, ConnectionLost, error_code
 from barnabas.client.metadata import MetadataCache, TopicState
-from barnabas.client.troubles import Troubles
+from barnabas.client.retry_log import RetryLog
 from barnabas.ports import Ports
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
@@ -39,7 +39,7 @@ class Cluster:
         self.ports = ports
         self.config = config or ClientConfig()
         self.metadata = MetadataCache()
-        self.troubles = Troubles()
+        self.troubles = RetryLog()
         self._bootstrap = tuple(bootstrap)
         self._connections: dict[int, Connection] = {}
         self._opening: dict[int, asyncio.Task[Connection]] = {}

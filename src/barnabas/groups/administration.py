@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.effects import Effects, Ticket
 from barnabas.groups.classic.describe import describe_group, unknown_group
-from barnabas.groups.offsets.leftovers import deleted
+from barnabas.groups.offsets.tombstones import deleted
 from barnabas.groups.records.offset_commit_key import OffsetCommitKey
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_groups_response import DescribedGroup

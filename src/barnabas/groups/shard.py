@@ -10,8 +10,8 @@ from barnabas.coordinator.framing import AnyRecord
 from barnabas.groups import administration
 from barnabas.groups.classic import membership, rebalance
 from barnabas.groups.classic.generation import GenerationRecord
-from barnabas.groups.classic.given import Given, GivenIds
 from barnabas.groups.classic.group import ClassicGroup, State
+from barnabas.groups.classic.issued_member_ids import Given, IssuedMemberIds
 from barnabas.groups.classic.join import check_session, join_group
 from barnabas.groups.classic.joining import JoiningMembers
 from barnabas.groups.classic.member import ClassicMember
@@ -21,10 +21,10 @@ from barnabas.groups.classic.sync import sync_group
 from barnabas.groups.classic.timers import JoinTimer, SessionTimer, SyncTimer
 from barnabas.groups.consumer import classic_members
 from barnabas.groups.consumer.describe import describe_consumer_group
+from barnabas.groups.consumer.encoded_records import MemberOfGroup
 from barnabas.groups.consumer.group import ConsumerGroup, Resolved
 from barnabas.groups.consumer.heartbeat import consumer_heartbeat
 from barnabas.groups.consumer.leaving import time_is_over
-from barnabas.groups.consumer.ready import MemberOfGroup
 from barnabas.groups.consumer.replay import replay_consumer, replay_ready
 from barnabas.groups.consumer.subscriptions import regexes_resolved
 from barnabas.groups.consumer.timers import ConsumerTimer
@@ -34,9 +34,9 @@ from barnabas.groups.counters import GroupCounters
 from barnabas.groups.offsets import commit, fetch
 from barnabas.groups.offsets.bulk import BulkOffsets
 from barnabas.groups.offsets.expiry import Progress, expire
-from barnabas.groups.offsets.leftovers import AT_ONCE as LEFT_AT_ONCE
-from barnabas.groups.offsets.leftovers import Leftovers
 from barnabas.groups.offsets.table import Committed, Place, committed_by
+from barnabas.groups.offsets.tombstones import AT_ONCE as LEFT_AT_ONCE
+from barnabas.groups.offsets.tombstones import OffsetTombstones
 from barnabas.groups.records.consumer_group_metadata_key import ConsumerGroupMetadataKey
 from barnabas.groups.records.group_metadata_key import GroupMetadataKey
 from barnabas.groups.records.group_metadata_value import GroupMetadataValue
@@ -88,7 +88,7 @@ class GroupShard:
         topics: Topics | None = None,
         configs: Callable[[str], Mapping[str, int]] | None = None,
         counters: GroupCounters | None = None,
-        given: GivenIds | None = None,
+        given: IssuedMemberIds | None = None,
         joining: JoiningMembers | None = None,
     ) -> None:
         self.state = GroupsState(settings, new_id, topics, configs, given, joining)
@@ -101,7 +101,7 @@ class GroupShard:
         self._new_names = 0
         """What groups that were made since the last look take, in bytes."""
         self._restart: Restart | None = None
-        self._leftovers = Leftovers(self.state)
+        self._leftovers = OffsetTombstones(self.state)
 
     # -- members ---------------------------------------------------------------------------------
 

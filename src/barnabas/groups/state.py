@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from barnabas.groups.classic.given import GivenIds
 from barnabas.groups.classic.group import ClassicGroup
+from barnabas.groups.classic.issued_member_ids import IssuedMemberIds
 from barnabas.groups.classic.joining import JoiningMembers
 from barnabas.groups.consumer.group import ConsumerGroup
 from barnabas.groups.consumer.topics import NoTopics, TopicHashes, Topics
+from barnabas.groups.memory_accounting import GroupMemory
 from barnabas.groups.offsets.table import OffsetTable
-from barnabas.groups.weights import GroupWeights
 
 if TYPE_CHECKING:
     from barnabas.coordinator.framing import AnyRecord
@@ -58,7 +58,7 @@ class GroupsState:
         new_id: Callable[[], str],
         topics: Topics | None = None,
         configs: Callable[[str], Mapping[str, int]] | None = None,
-        given: GivenIds | None = None,
+        given: IssuedMemberIds | None = None,
         joining: JoiningMembers | None = None,
     ) -> None:
         self.settings = settings
@@ -66,12 +66,12 @@ class GroupsState:
         self.groups: dict[str, AnyGroup] = {}
         self.subscribed_bytes = 0
         """About what the names in the subscriptions of consumer groups take."""
-        self.weights = GroupWeights()
+        self.weights = GroupMemory()
         self.offsets = OffsetTable()
         self.topics: Topics = NoTopics() if topics is None else topics
         self.hashes = TopicHashes(self.topics)
         self.configs = configs or _no_configs
-        self.given = GivenIds() if given is None else given
+        self.given = IssuedMemberIds() if given is None else given
         self.joining = JoiningMembers() if joining is None else joining
         self.last_new_topics = self.topics.version
         """The version of the metadata in which topics were last created."""

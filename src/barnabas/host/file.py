@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from time import perf_counter_ns
 from typing import Final
 
+from barnabas.host.file_region import HostFileRegion
 from barnabas.host.page_cache import is_warm, is_whole, whole_until
-from barnabas.host.span import HostSpan
 from barnabas.ports import Buffer
 
 IOV_MAX: Final = 1024
@@ -139,7 +139,7 @@ class HostFile:
         finally:
             self._scratch.give(scratch)
 
-    def span_nowait(self, n: int, position: int) -> HostSpan | None:
+    def span_nowait(self, n: int, position: int) -> HostFileRegion | None:
         """The same bytes for `Transport.sendfile`. `None` also where nobody can tell that all of
         them are in memory (before Linux 6.5): sendfile would wait for the device."""
         if self._fd < 0:
@@ -155,7 +155,7 @@ class HostFile:
         ):
             return None
         try:
-            return HostSpan(self._fd, n, position)
+            return HostFileRegion(self._fd, n, position)
         except OSError:  # no descriptor is left for it
             return None
 

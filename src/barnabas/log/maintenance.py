@@ -12,10 +12,10 @@ from typing import Final
 from barnabas.log import names
 from barnabas.log.checkpoints import TopicPartition
 from barnabas.log.errors import StorageError
+from barnabas.log.flush import Flush, settle_together
 from barnabas.log.log import Log
 from barnabas.log.manager import LogManager
 from barnabas.log.retention import Deletion, delete_old_segments
-from barnabas.log.settle import Settling, settle_together
 from barnabas.ports import Timer
 
 SLICE: Final = 32
@@ -242,12 +242,12 @@ class LogMaintenance:
             self._manager.open(topic, number, config, go_on)
 
     def _settle(self, logs: list[Log], *, closing: bool, done: Callable[[set[str]], None]) -> None:
-        """Flush `logs`, then do what `Settling` says; `done` with the paths of failed ones."""
+        """Flush `logs`, then do what `Flush` says; `done` with the paths of failed ones."""
         manager = self._manager
         failed: set[str] = set()
         waiting = len(logs)
         # What each has to do is fixed before its flush, so that the flush covers it.
-        work = [Settling(log, closing=closing) for log in logs]
+        work = [Flush(log, closing=closing) for log in logs]
         for log in logs:
             manager.writer.hold(log)
 
@@ -259,7 +259,7 @@ class LogMaintenance:
                 manager.executor.submit(partial(_run, manager, todo), ended)
 
         def ended(
-            result: tuple[list[Settling], dict[str, OSError]] | None, error: BaseException | None
+            result: tuple[list[Flush], dict[str, OSError]] | None, error: BaseException | None
         ) -> None:
             if error is not None:
                 raise error
@@ -311,13 +311,11 @@ def _settled(log: Log) -> int:
     return log.end_offset if log.config.ack_mode == "synced" else log.durable_offset
 
 
-def _run(
-    manager: LogManager, work: Iterable[Settling]
-) -> tuple[list[Settling], dict[str, OSError]]:
+def _run(manager: LogManager, work: Iterable[Flush]) -> tuple[list[Flush], dict[str, OSError]]:
     """On the executor: settle each; what was done, and the first error of each directory."""
-    settled: list[Settling] = []
+    settled: list[Flush] = []
     errors: dict[str, OSError] = {}
-    by_directory: dict[str, list[Settling]] = {}
+    by_directory: dict[str, list[Flush]] = {}
     for one in work:
         by_directory.setdefault(one.directory, []).append(one)
     for directory, theirs in by_directory.items():

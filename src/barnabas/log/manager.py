@@ -12,11 +12,11 @@ from barnabas.config.log_config import LogConfig
 from barnabas.log import names
 from barnabas.log.checkpoint_writer import CheckpointWriter
 from barnabas.log.checkpoints import TopicPartition
+from barnabas.log.creation import make_partitions, new_log
 from barnabas.log.directory import LogDirectory
 from barnabas.log.errors import LogDamaged, StorageError
 from barnabas.log.files import DEFAULT_LIMIT, FilePool
 from barnabas.log.log import Log
-from barnabas.log.making import make_partitions, new_log
 from barnabas.log.recovery import DAY_MS, open_log
 from barnabas.log.renames import Renames
 from barnabas.log.truncation import end_below, restart_at, truncate_to

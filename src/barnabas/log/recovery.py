@@ -25,7 +25,7 @@ from barnabas.log.lookup import pread_blocking
 from barnabas.log.producer_recovery import recover_producers
 from barnabas.log.rebuild import Recovered, first_timestamp, recover_segment
 from barnabas.log.segment import Segment, create_files, walk
-from barnabas.log.tidy import list_segments, remove_leftovers
+from barnabas.log.startup_cleanup import list_segments, remove_leftovers
 from barnabas.partition.epochs import LeaderEpochs
 from barnabas.ports import Disk
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 from barnabas.config.log_config import LogConfig
 from barnabas.log.errors import StorageError
 from barnabas.log.files import FilePool
-from barnabas.log.settle import Settling, settle_together
+from barnabas.log.flush import Flush, settle_together
 from barnabas.log.writer import LogWriter
 from barnabas.metadata.bootstrap import activation_records, bootstrap_records
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_BATCH, Deciding, Decision
@@ -272,7 +272,7 @@ class MetadataLog:
         await self._snapshot_writer.stop()
         if self._error is None:
             await self._flushed()
-            settling = Settling(self._log, closing=True)
+            settling = Flush(self._log, closing=True)
             if settling.needed:
                 await self._executor.run(lambda: settle_together(self._pool.disk, [settling]))
                 settling.done()

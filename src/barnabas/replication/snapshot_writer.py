@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from barnabas.log.flush import Flush, settle_together
 from barnabas.log.log import Log
 from barnabas.log.retention import Deletion, delete_old_segments
-from barnabas.log.settle import Settling, settle_together
 from barnabas.log.writer import LogWriter
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.snapshot import write_snapshot
@@ -127,7 +127,7 @@ class SnapshotWriter:
         if error is not None:
             self._end(error)
             return
-        settling = Settling(self._log, closing=False)
+        settling = Flush(self._log, closing=False)
 
         def settled(_: None, error: BaseException | None) -> None:
             if error is not None:

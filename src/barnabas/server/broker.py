@@ -15,25 +15,25 @@ from barnabas.metadata.image.partition import Partition
 from barnabas.ports import Clock, Executor, Ports
 from barnabas.raft.types import Endpoint
 from barnabas.security.authorizer import Authorizer
-from barnabas.server.authorization import Authorization
-from barnabas.server.auto_creation import AutoCreation
-from barnabas.server.config_room import ConfigRoom
+from barnabas.server.controller.auto_creation import AutoCreation
+from barnabas.server.controller.config_size_limit import ConfigSizeLimit
+from barnabas.server.controller.producer_ids import ProducerIdAllocator
 from barnabas.server.coordinators.registry import Coordinators
-from barnabas.server.crowd import Crowd
-from barnabas.server.fetch_sessions import FetchSessionCache
-from barnabas.server.foreground import Foreground
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.hosting import Hosting
-from barnabas.server.large_answers import GATE_OF, GATES, LargeAnswers
-from barnabas.server.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
-from barnabas.server.memory_budget import MemoryBudget
-from barnabas.server.meter import Metered
-from barnabas.server.producer_ids import ProducerIdAllocator
-from barnabas.server.producer_room import ProducerRoom
-from barnabas.server.quotas import Mutations, Quotas
-from barnabas.server.refusals import Refusals
-from barnabas.server.request_times import RequestRecorder
-from barnabas.server.slices import Slices
+from barnabas.server.monitoring.limit_log import Refusals
+from barnabas.server.network.memory_budget import MemoryBudget
+from barnabas.server.replicas.fetch_sessions import FetchSessionCache
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
+from barnabas.server.replicas.replica_manager import ReplicaManager
+from barnabas.server.requests.authorization import Authorization
+from barnabas.server.requests.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
+from barnabas.server.requests.quotas import Mutations, Quotas
+from barnabas.server.requests.request_times import RequestRecorder
+from barnabas.server.requests.response_limiter import GATE_OF, GATES, ResponseLimiter
+from barnabas.server.scheduling.crowd import Crowd
+from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.scheduling.meter import Metered
+from barnabas.server.scheduling.slices import Slices
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.allocate_producer_ids_request import AllocateProducerIdsRequest
 from barnabas.wire.uuids import to_hyphenated
@@ -41,9 +41,9 @@ from barnabas.wire.uuids import to_hyphenated
 if TYPE_CHECKING:
     from barnabas.log.directory import LogDirectory
     from barnabas.replication.metadata_log import MetadataLog
-    from barnabas.server.connection import Connection
-    from barnabas.server.foresight import Foresight
-    from barnabas.server.request import Request
+    from barnabas.server.network.connection import Connection
+    from barnabas.server.replicas.foresight import Foresight
+    from barnabas.server.requests.request import Request
 
 log = logging.getLogger("barnabas.server")
 
@@ -66,7 +66,7 @@ class Broker:
 
     def __init__(
         self,
-        hosting: Hosting,
+        replica_manager: ReplicaManager,
         ports: Ports,
         metadata: MetadataLog,
         settings: ControllerSettings,
@@ -76,8 +76,8 @@ class Broker:
         *,
         on_storage_failure: Callable[[HostedPartition, Exception], None],
     ) -> None:
-        config = hosting.config
-        self._hosting = hosting
+        config = replica_manager.config
+        self._replica_manager = replica_manager
         self.node_id = config.node_id
         self.cluster_id = settings.cluster_id
         self.clock: Clock = ports.clock
@@ -87,11 +87,11 @@ class Broker:
         self.keep = ports.machine.keep
         self.loop_cpu_ns = ports.machine.loop_cpu_ns
         self.recorder = RequestRecorder(ports.clock.monotonic_ns, config.slow_request_ms)
-        self.topic_counters = hosting.counters
-        self.writer = hosting.writer
+        self.topic_counters = replica_manager.counters
+        self.writer = replica_manager.writer
         self.metadata = metadata
         self.settings = settings
-        self.partitions = hosting.partitions
+        self.partitions = replica_manager.partitions
         self.allowed = Authorization(authorizer)
         self.quotas = quotas
         #: Made for the first client that reads on.
@@ -100,7 +100,7 @@ class Broker:
             config.get_int("max.incremental.fetch.session.cache.slots"), ports.random.below
         )
         self.producer_ids = ProducerIdAllocator(self._allocate_producer_ids)
-        self.producer_room = ProducerRoom(self)
+        self.producer_room = ProducerStateLimit(self)
         self.partitions.on_open = self.producer_room.watch
         self.fetch_max_bytes = config.get_int("fetch.max.bytes")
         queued = config.get_int("queued.max.request.bytes")
@@ -124,12 +124,12 @@ class Broker:
         metadata.on_progress(self._metadata_progress)
         self._random_bytes = ports.random.bytes
         self.slices = Slices(ports.clock, foreground, ports.machine.make_much)
-        self._gates = [LargeAnswers(self) for _ in range(GATES)]
+        self._gates = [ResponseLimiter(self) for _ in range(GATES)]
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
         self.large_change = asyncio.Lock()
-        metadata.admit = ConfigRoom(self).admit
+        metadata.admit = ConfigSizeLimit(self).admit
         self.too_many_configs = Refusals(ports.clock, TOO_MANY_CONFIGS)
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
@@ -137,14 +137,14 @@ class Broker:
     @property
     def config(self) -> BrokerConfig:
         """The node's configuration, dynamic changes included."""
-        return self._hosting.config
+        return self._replica_manager.config
 
     @property
     def image(self) -> MetadataImage:
         """The committed metadata."""
         return self.metadata.image
 
-    def gate(self, request: Request) -> LargeAnswers:
+    def gate(self, request: Request) -> ResponseLimiter:
         """Where the answer to a request waits for its turn, if it is large."""
         return self._gates[GATE_OF.get(request.api_key, 0)]
 
@@ -259,7 +259,7 @@ class Broker:
     @property
     def log_directories(self) -> Sequence[LogDirectory]:
         """Those of `log.dirs`, in their order, offline ones included."""
-        return self._hosting.log_directories
+        return self._replica_manager.log_directories
 
     async def keep_log_starts(self, timeout_ms: int) -> bool:
         """Make every log start as it is now survive a crash; false when the time is over first."""
@@ -272,7 +272,7 @@ class Broker:
         # As with acknowledgements, a time-out is only looked for every so often: zero is no refusal.
         patience = max(timeout_ms, SWEEP_INTERVAL_MS)
         timer = self.clock.call_later(patience, lambda: end(False))
-        self._hosting.keep_log_starts(lambda: end(True))
+        self._replica_manager.keep_log_starts(lambda: end(True))
         try:
             return await kept
         finally:
@@ -280,7 +280,7 @@ class Broker:
 
     def has_files(self, topic: str, index: int) -> bool:
         """Whether a partition has been used on this node."""
-        return self._hosting.has_files(topic, index)
+        return self._replica_manager.has_files(topic, index)
 
     def storage_failed(self, hosted: HostedPartition, failure: Exception) -> None:
         """A read met a failing device or damage: the directory goes offline."""

@@ -25,9 +25,21 @@ from barnabas.replication.metadata_log import MetadataLog, MetadataLogSettings
 from barnabas.replication.snapshotter import SnapshotSettings
 from barnabas.security.authorizer import AllowAll, Authorizer
 from barnabas.server.broker import Broker
-from barnabas.server.compaction import follow_configs, make_cleaner
-from barnabas.server.config_schema import NodeConfigSchema
-from barnabas.server.directories import (
+from barnabas.server.controller.config_schema import NodeConfigSchema
+from barnabas.server.controller.registration import Registration
+from barnabas.server.monitoring.health import Stage
+from barnabas.server.monitoring.loop_watch import LoopWatch
+from barnabas.server.network.errors import opening
+from barnabas.server.network.listener import ListenerContext
+from barnabas.server.network.socket_server import SocketServer
+from barnabas.server.replicas.directory_assignments import DirectoryAssignments
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.replicas.replica_manager import ReplicaManager
+from barnabas.server.requests.limits import SWEEP_INTERVAL_MS
+from barnabas.server.requests.quotas import Quotas
+from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.storage.compaction import follow_configs, make_cleaner
+from barnabas.server.storage.directories import (
     Directories,
     bootstrap_of,
     format_directory,
@@ -35,22 +47,10 @@ from barnabas.server.directories import (
     open_directories,
     previous_epoch,
 )
-from barnabas.server.disk_space import DiskSpace
-from barnabas.server.foreground import Foreground
-from barnabas.server.health import Stage
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.hosting import Hosting
-from barnabas.server.limits import SWEEP_INTERVAL_MS
-from barnabas.server.listener import ListenerContext
-from barnabas.server.listeners import Listeners
-from barnabas.server.listening import opening
-from barnabas.server.loop_watch import LoopWatch
-from barnabas.server.placements import Placements
-from barnabas.server.quotas import Quotas
-from barnabas.server.registration import Registration
+from barnabas.server.storage.disk_space import DiskSpace
 
 if TYPE_CHECKING:
-    from barnabas.server.monitor import Monitor
+    from barnabas.server.monitoring.monitor import Monitor
 
 log = logging.getLogger("barnabas.server")
 
@@ -85,7 +85,7 @@ class Node:
         self._max_open_files = max_open_files
         self._wanted_cluster_id = cluster_id
         self._max_connections = max_connections
-        self._listeners: Listeners | None = None
+        self._listeners: SocketServer | None = None
         self._directories: Directories | None = None
         self._maintenance: LogMaintenance | None = None
         self._cleaner: LogCleaner | None = None
@@ -175,30 +175,30 @@ class Node:
         await self._open_directories()
         foreground = Foreground(asyncio.get_running_loop().call_soon)
         manager, maintenance = self._make_manager(foreground)
-        hosting = self._hosting = Hosting(config, manager)
+        replica_manager = self._replica_manager = ReplicaManager(config, manager)
         await ports.executor.run(lambda: manager.load(self._opened.logs))
         if self._opened.metadata.offline is not None:
             raise self._opened.metadata.offline
         metadata = self._metadata = self._make_metadata_log(manager)
         quotas = Quotas(config, ports.clock)
-        metadata.subscribe(hosting.publish)
+        metadata.subscribe(replica_manager.publish)
         metadata.subscribe(quotas.publish)
-        settings = self._controller_settings(hosting)
+        settings = self._controller_settings(replica_manager)
         registration = self._registration = Registration(
             config, settings, metadata, ports.clock, ports.random.bytes(16), self._cordoned
         )
-        placements = Placements(
+        placements = DirectoryAssignments(
             config.node_id, manager, lambda: metadata.image, registration.report_placements
         )
         await metadata.start()
         await self._sort_out(placements)
-        refused = support.dynamic_refusals(hosting.config)
+        refused = support.dynamic_refusals(replica_manager.config)
         if refused:
             raise ConfigError(*refused)
         await placements.settle_doubles()
-        await hosting.set_strays_aside()
+        await replica_manager.set_strays_aside()
         self._broker = Broker(
-            hosting,
+            replica_manager,
             ports,
             metadata,
             settings,
@@ -207,8 +207,10 @@ class Node:
             foreground,
             on_storage_failure=self._read_failed,
         )
-        listeners = self._listeners = Listeners(self._broker, ports.network, self._max_connections)
-        hosting.on_config = self._config_changed
+        listeners = self._listeners = SocketServer(
+            self._broker, ports.network, self._max_connections
+        )
+        replica_manager.on_config = self._config_changed
         await listeners.open()
         controllers = listeners.advertised(self._hostname, controller=True)
         self._broker.controller_endpoints = tuple(
@@ -222,7 +224,7 @@ class Node:
             previous_epoch=previous_epoch(self._opened.logs),
         )
         await registration.report_offline(_ids_of(d for d in used if d.offline is not None))
-        await hosting.make_missing()
+        await replica_manager.make_missing()
         manager.on_made = lambda keys: self._placed(placements, keys)
         await placements.report_all()
         await registration.unfence()
@@ -233,7 +235,7 @@ class Node:
         self.stage = Stage.RUNNING
 
     async def listen_beside(self, name: str, handlers: Broker) -> ListenerContext:
-        """See `Listeners.open_beside`; only while the node runs."""
+        """See `SocketServer.open_beside`; only while the node runs."""
         assert self._listeners is not None
         return await self._listeners.open_beside(name, handlers)
 
@@ -244,7 +246,10 @@ class Node:
         self._space.start()
         if self.config.get_bool("log.cleaner.enable"):
             self._cleaner = make_cleaner(
-                manager, lambda: self._hosting.config, self._hosting.partitions, self.broker.spawn
+                manager,
+                lambda: self._replica_manager.config,
+                self._replica_manager.partitions,
+                self.broker.spawn,
             )
             metadata.subscribe(partial(follow_configs, self._cleaner))
             self._cleaner.start()
@@ -262,13 +267,13 @@ class Node:
         address = self.config.metrics_listener
         if address is None:
             return
-        from barnabas.server.monitor import Monitor
+        from barnabas.server.monitoring.monitor import Monitor
 
         self._monitor = Monitor(self, self._ports)
         with opening(f"{self.config.get_str(METRICS_LISTENER)} for metrics"):
             self.monitor_address = await self._monitor.listen(*address)
 
-    async def _sort_out(self, placements: Placements) -> None:
+    async def _sort_out(self, placements: DirectoryAssignments) -> None:
         """Directories that are new, missing or failed. Raises `BadDirectory` when none is left."""
         opened, ports, node_id = self._opened, self._ports, self.config.node_id
         await placements.format_new(
@@ -297,7 +302,7 @@ class Node:
             ports.clock,
             ports.random,
             schedule=foreground.soon,
-            config_for=lambda topic: self._hosting.log_config(topic),
+            config_for=lambda topic: self._replica_manager.log_config(topic),
             on_offline=self._directory_failed,
             max_open_files=self._max_open_files,
             producer_expiration_ms=config.get_int("producer.id.expiration.ms"),
@@ -350,12 +355,12 @@ class Node:
             on_failed=self._metadata_failed,
         )
 
-    def _controller_settings(self, hosting: Hosting) -> ControllerSettings:
+    def _controller_settings(self, replica_manager: ReplicaManager) -> ControllerSettings:
         config = self.config
         return ControllerSettings(
             config.node_id,
             self.cluster_id,
-            NodeConfigSchema(lambda: hosting.config),
+            NodeConfigSchema(lambda: replica_manager.config),
             self._ports.random.below,
             lambda: self._ports.random.bytes(16),
             num_partitions=config.get_int("num.partitions"),
@@ -373,7 +378,7 @@ class Node:
 
     # -- while running ---------------------------------------------------------------------------
 
-    def _placed(self, placements: Placements, keys: Sequence[TopicPartition]) -> None:
+    def _placed(self, placements: DirectoryAssignments, keys: Sequence[TopicPartition]) -> None:
         if placements.placed(keys) and self._broker is not None and not self._stopping:
             self._broker.spawn(placements.report())
 
@@ -401,7 +406,7 @@ class Node:
             self._manager.failed(home, failure)
 
     def _directory_failed(self, home: LogDirectory, error: OSError) -> None:
-        self._hosting.directory_failed(home.path)
+        self._replica_manager.directory_failed(home.path)
         if home.path == self._opened.metadata.path:
             if self._metadata is not None:
                 self._metadata.fail(error)
@@ -439,7 +444,7 @@ class Node:
         if self._metadata is not None and self._started(self._metadata):
             await self._metadata.stop()
         if self._maintenance is not None and self._directories is not None:
-            await self._hosting.stop()
+            await self._replica_manager.stop()
             await self._close_logs(self._maintenance)
             self._directories.unlock()
         if self._monitor is not None:

@@ -6,7 +6,7 @@ import asyncio
 
 from barnabas import sync
 from barnabas.client.cluster import Cluster
-from barnabas.client.consumer.face import Consumer
+from barnabas.client.consumer.api import Consumer
 from barnabas.client.consumer.running import Running
 
 

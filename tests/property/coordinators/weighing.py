@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from barnabas.groups.classic.group import ClassicGroup
 from barnabas.groups.consumer.member import said_by
+from barnabas.groups.memory_accounting import GroupMemory
 from barnabas.groups.offsets.table import OffsetTable
 from barnabas.groups.state import GroupsState
-from barnabas.groups.weights import GroupWeights
 
 
 def check_weights(state: GroupsState) -> None:
     """Of members and of offsets."""
-    weights, table = GroupWeights(), OffsetTable()
+    weights, table = GroupMemory(), OffsetTable()
     for group_id, group in state.groups.items():
         weights.note(group_id, group)
         if isinstance(group, ClassicGroup):

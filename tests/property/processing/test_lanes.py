@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from barnabas.client.consumer.records import Event
-from barnabas.client.processing.gaps import decode
-from barnabas.client.processing.lanes import Lanes, Limits, Order, Part, Work
+from barnabas.client.processing.completed_ranges import decode
+from barnabas.client.processing.key_scheduler import KeyScheduler, Limits, Order, Part, Work
 
 CONCURRENCY, IN_FLIGHT, HELD = 4, 6, 12
 PARTITIONS = st.sampled_from([0, 1])
@@ -37,7 +37,7 @@ class Processing(RuleBasedStateMachine):
 
     def restart(self) -> None:
         """A process begins."""
-        self.lanes = Lanes(self.order, Limits(CONCURRENCY, IN_FLIGHT, HELD, 1 << 20))
+        self.lanes = KeyScheduler(self.order, Limits(CONCURRENCY, IN_FLIGHT, HELD, 1 << 20))
         self.lanes.partitions = 2
         self.parts: dict[int, Part] = {}
         self.at_work: list[Work] = []

@@ -6,9 +6,9 @@ import pytest
 
 from barnabas.cli.dead_letters import NAMES, Letter, Sent, parse_filter
 from barnabas.cli.exits import Exit, Failure
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
+from barnabas.client.processing.completed_ranges import NOTHING, decode
 from barnabas.client.processing.dead_letters import PREFIX, read_reason
-from barnabas.client.processing.gaps import NOTHING, decode
 from barnabas.records.record import Headers, Record
 
 HEADERS: Headers = (

@@ -19,8 +19,8 @@ from barnabas.client.admin.storage import LogDirDescription
 from barnabas.client.admin.topic_pages import PartitionDescription, TopicDescription
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.config.endpoints import Endpoint
-from barnabas.host import survey
-from barnabas.host.survey import ClockFacts, DiskFacts, LimitFacts
+from barnabas.host import preflight
+from barnabas.host.preflight import ClockFacts, DiskFacts, LimitFacts
 from barnabas.wire.errors import ErrorCode
 
 GIB = 1 << 30
@@ -140,15 +140,15 @@ def test_limits_and_versions() -> None:
 
 
 def test_a_directory_of_this_machine(tmp_path: Path) -> None:
-    there = survey.look_at_disk(str(tmp_path))
+    there = preflight.look_at_disk(str(tmp_path))
     assert (there.exists, there.writable, there.in_use, there.failure) == (True, True, False, "")
     assert 0 < there.usable <= there.total
-    assert len(there.sync_ms) == survey.SYNCS
+    assert len(there.sync_ms) == preflight.SYNCS
     assert list(tmp_path.iterdir()) == []
-    absent = survey.look_at_disk(str(tmp_path / "a" / "b"))
+    absent = preflight.look_at_disk(str(tmp_path / "a" / "b"))
     assert (absent.exists, absent.path) == (False, str(tmp_path))
     (tmp_path / "file").write_text("")
-    assert "no directory" in survey.look_at_disk(str(tmp_path / "file" / "x")).failure
+    assert "no directory" in preflight.look_at_disk(str(tmp_path / "file" / "x")).failure
 
 
 def test_the_lock_of_another_process(tmp_path: Path) -> None:
@@ -163,29 +163,29 @@ def test_the_lock_of_another_process(tmp_path: Path) -> None:
     ) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        assert survey.look_at_disk(str(tmp_path)).in_use
+        assert preflight.look_at_disk(str(tmp_path)).in_use
         process.communicate()
-    assert not survey.look_at_disk(str(tmp_path)).in_use
+    assert not preflight.look_at_disk(str(tmp_path)).in_use
     with lock.open("r+b") as file:  # what the doctor tried is given back
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def test_the_file_systems_of_linux() -> None:
-    assert survey.file_system("/proc/self") == "proc"
+    assert preflight.file_system("/proc/self") == "proc"
 
 
 def test_this_clock_and_these_limits() -> None:
-    clock = survey.look_at_clock()
+    clock = preflight.look_at_clock()
     assert clock.wall_ms > 1_700_000_000_000
-    assert clock.span_ms >= 1000 * survey.CLOCK_SPAN_S
-    limits = survey.look_at_limits()
+    assert clock.span_ms >= 1000 * preflight.CLOCK_SPAN_S
+    limits = preflight.look_at_limits()
     assert limits.open_files == -1 or limits.open_files > 0
 
 
 def test_ports_that_are_taken_and_names_that_are_not_there() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        problem = survey.cannot_listen("127.0.0.1", port)
+        problem = preflight.cannot_listen("127.0.0.1", port)
         assert problem
         listener = Endpoint("PLAINTEXT", "PLAINTEXT", "127.0.0.1", port)
         found = configuration.judge_opening(listener, problem, running=False)
@@ -194,12 +194,12 @@ def test_ports_that_are_taken_and_names_that_are_not_there() -> None:
         assert found.level is Level.NOTE
         found = configuration.judge_opening(listener, "Permission denied", running=True)
         assert found.level is Level.ERROR
-        assert survey.reach("127.0.0.1", port) == ""
-    assert survey.cannot_listen("127.0.0.1", port) == ""
+        assert preflight.reach("127.0.0.1", port) == ""
+    assert preflight.cannot_listen("127.0.0.1", port) == ""
     assert bad([configuration.judge_opening(listener, "", running=False)]) == []
-    assert survey.reach("127.0.0.1", port) != ""
-    assert survey.cannot_listen(None, 0) == ""
-    assert survey.resolves("localhost")
+    assert preflight.reach("127.0.0.1", port) != ""
+    assert preflight.cannot_listen(None, 0) == ""
+    assert preflight.resolves("localhost")
 
 
 # -- a running cluster --

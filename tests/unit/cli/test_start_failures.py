@@ -8,7 +8,7 @@ import os
 from barnabas.cli.exits import Failure
 from barnabas.cli.start_failures import cannot_start
 from barnabas.config.broker import BrokerConfig, default_properties
-from barnabas.server.listening import CannotListen
+from barnabas.server.network.errors import CannotListen
 
 
 def told(code: int, where: str, port: int, **more: str) -> Failure:

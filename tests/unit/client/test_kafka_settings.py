@@ -9,17 +9,19 @@ from typing import Any
 
 import pytest
 
-from barnabas.client import elsewhere
+from barnabas.client import unsupported_configs
 from barnabas.client.admin.settings import admin_settings
 from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.producer.settings import producer_settings
 
 LIST = Path(__file__).with_name("kafka_settings.txt")
-KINDS: dict[str, tuple[Callable[[dict[str, object], dict[str, object]], Any], elsewhere.Elsewhere]]
+KINDS: dict[
+    str, tuple[Callable[[dict[str, object], dict[str, object]], Any], unsupported_configs.Elsewhere]
+]
 KINDS = {
-    "admin": (admin_settings, elsewhere.ADMIN),
-    "consumer": (consumer_settings, elsewhere.CONSUMER),
-    "producer": (producer_settings, elsewhere.PRODUCER),
+    "admin": (admin_settings, unsupported_configs.ADMIN),
+    "consumer": (consumer_settings, unsupported_configs.CONSUMER),
+    "producer": (producer_settings, unsupported_configs.PRODUCER),
 }
 
 

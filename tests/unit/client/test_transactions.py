@@ -21,7 +21,7 @@ from barnabas.client.errors import (
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.client.producer import transactions
-from barnabas.client.producer.face import transactions_of
+from barnabas.client.producer.api import transactions_of
 from barnabas.host import open_ports
 from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode, KafkaError

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from barnabas.client.troubles import Troubles
+from barnabas.client.retry_log import RetryLog
 
 
 def told(caplog: pytest.LogCaptureFixture) -> list[str]:
@@ -23,7 +23,7 @@ def warnings(caplog: pytest.LogCaptureFixture) -> None:
 def test_the_second_twentieth_and_two_hundredth_failure_in_a_row_are_told(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    troubles = Troubles()
+    troubles = RetryLog()
     for _ in range(1_999):
         troubles.again("Metadata", "no answer")
     assert told(caplog) == [
@@ -35,7 +35,7 @@ def test_the_second_twentieth_and_two_hundredth_failure_in_a_row_are_told(
 def test_one_failure_is_part_of_life_and_success_ends_the_row(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    troubles = Troubles()
+    troubles = RetryLog()
     for _ in range(5):
         troubles.again("Metadata", "no answer")
         troubles.again("Fetch", "no answer")
@@ -45,7 +45,7 @@ def test_one_failure_is_part_of_life_and_success_ends_the_row(
 
 
 def test_what_is_remembered_is_bounded() -> None:
-    troubles = Troubles()
+    troubles = RetryLog()
     for number in range(10_000):
         troubles.again(f"Fetch from node {number}", "no answer")
     assert len(troubles._failures) <= 1_000

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from barnabas.server.producer_room import IN_ORDER_MS, RECOUNT_MS, STRANGERS_SHARE
+from barnabas.server.replicas.producer_state_limit import IN_ORDER_MS, RECOUNT_MS, STRANGERS_SHARE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
 from barnabas.wire.messages.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse

@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest import mock
 
 from barnabas.coordinator.framing import decode_record
-from barnabas.groups.consumer import target
+from barnabas.groups.consumer import target_computation
 from barnabas.groups.consumer.group import ConsumerGroup
 from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.shard import GroupShard
@@ -25,12 +25,12 @@ def test_members_that_read_the_same_share_as_if_everything_were_looked_at(seed: 
         taken += found is not None
         return found
 
-    usual = target.share
+    usual = target_computation.share
     for number in range(LIVES):
         name = f"{seed}-{number}"
-        with mock.patch.object(target, "share", share):
+        with mock.patch.object(target_computation, "share", share):
             short = Life(name).live(STEPS)
-        with mock.patch.object(target, "share", return_value=None):
+        with mock.patch.object(target_computation, "share", return_value=None):
             long = Life(name).live(STEPS)
         assert short.desk.log == long.desk.log
         assert short.answers == long.answers

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.groups.classic.given import Given, GivenIds
+from barnabas.groups.classic.issued_member_ids import Given, IssuedMemberIds
 from barnabas.groups.classic.timers import SessionTimer
 from barnabas.groups.restart import AT_ONCE
 from barnabas.groups.shard import GROUP_BYTES, NEW_NAMES_MAX
@@ -23,7 +23,7 @@ def test_an_id_that_was_given_out_long_ago_is_forgotten_unless_it_is_used() -> N
 
 
 def test_of_the_ids_of_a_node_the_oldest_are_too_many() -> None:
-    given = GivenIds(count=2, size=20)
+    given = IssuedMemberIds(count=2, size=20)
     for number in range(3):
         given.add("g", f"m{number}")
     assert _surplus(given) == ["m0"]
@@ -55,7 +55,7 @@ def test_after_a_load_sessions_begin_anew_a_little_at_a_time() -> None:
     assert d.group().members == {}
 
 
-def _surplus(given: GivenIds) -> list[str]:
+def _surplus(given: IssuedMemberIds) -> list[str]:
     taken = []
     while given.too_many:
         taken.append(given.take_oldest().member_id)

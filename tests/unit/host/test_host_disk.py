@@ -18,8 +18,8 @@ from barnabas.host import file as file_module
 from barnabas.host import page_cache
 from barnabas.host.disk import HostDisk
 from barnabas.host.file import ASKED_BYTES, SCRATCH_BYTES, SEEN_NS, HostFile
+from barnabas.host.file_region import SPANS_MAX, HostFileRegion
 from barnabas.host.page_cache import AHEAD_BYTES
-from barnabas.host.span import SPANS_MAX, HostSpan
 from barnabas.host.sync import SYNCFS_MIN_FILES, GroupSync, load_syncfs
 from barnabas.ports import Buffer
 
@@ -323,7 +323,7 @@ def test_spans_leave_descriptors_for_others(
 def test_a_span_outlives_its_file(disk: HostDisk, tmp_path: Path) -> None:
     (file,) = make_files(disk, tmp_path, 1)
     file.pwritev([bytes(range(200))], 0)
-    span = HostSpan(file.fileno(), 100, 50)
+    span = HostFileRegion(file.fileno(), 100, 50)
     file.close()
     (tmp_path / "0").unlink()
     assert len(span) == 100
@@ -334,7 +334,7 @@ def test_a_span_outlives_its_file(disk: HostDisk, tmp_path: Path) -> None:
 def test_a_span_that_lost_its_end_says_so(disk: HostDisk, tmp_path: Path) -> None:
     (file,) = make_files(disk, tmp_path, 1)
     file.pwritev([bytes(200)], 0)
-    span = HostSpan(file.fileno(), 100, 50)
+    span = HostFileRegion(file.fileno(), 100, 50)
     file.truncate(120)
     with pytest.raises(EOFError, match="30 bytes too early"):
         span.read(0)

@@ -15,8 +15,8 @@ from unittest.mock import patch
 import pytest
 
 from barnabas.host import new_event_loop, open_ports, run
+from barnabas.host.file_region import HostFileRegion
 from barnabas.host.network import HostNetwork, _address
-from barnabas.host.span import HostSpan
 from barnabas.ports import Ports, Transport
 from tests.sim.streams import Recorder, Tidy
 
@@ -241,9 +241,9 @@ def test_bytes_of_files_keep_their_place_among_others(
     path = tmp_path / "file"
     path.write_bytes(b"before" + data + b"after")
 
-    def span(size: int) -> HostSpan:
+    def span(size: int) -> HostFileRegion:
         with path.open("rb") as file:
-            return HostSpan(file.fileno(), size, 6)
+            return HostFileRegion(file.fileno(), size, 6)
 
     async def main() -> None:
         network = Tidy(HostNetwork(asyncio.get_running_loop()))
@@ -292,7 +292,7 @@ def test_bytes_of_a_file_do_not_overtake_what_waits(
             await asyncio.sleep(0)
             assert near.transport.get_write_buffer_size() > 0
             received = b"".join(far.recv(1 << 20) for _ in range(4))
-            near.transport.sendfile(HostSpan(file.fileno(), 4, 0))
+            near.transport.sendfile(HostFileRegion(file.fileno(), 4, 0))
             near.transport.close()
             received += await loop.run_in_executor(None, rest, far)
         assert received == waits + b"file"

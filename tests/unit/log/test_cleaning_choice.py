@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from barnabas.config.log_config import LogConfig
-from barnabas.log.cleaning.choice import (
+from barnabas.log.cleaning.selection import (
     Candidate,
-    LogFacts,
-    SegmentFacts,
+    LogState,
+    SegmentState,
     filthiest,
     first_dirty,
     judge,
@@ -27,14 +27,14 @@ def facts(
     start: int = 0,
     config: LogConfig = ANY,
     times: dict[int, int] | None = None,
-) -> LogFacts:
+) -> LogState:
     """Segments of ten offsets each; `times` are those of segments by base."""
     segments = [
-        SegmentFacts(10 * at, size, (times or {}).get(10 * at, -1), (times or {}).get(10 * at, -1))
+        SegmentState(10 * at, size, (times or {}).get(10 * at, -1), (times or {}).get(10 * at, -1))
         for at, size in enumerate(sizes)
     ]
     end = 10 * len(sizes)
-    return LogFacts(segments, start, end, end if stable is None else stable, checkpoint, config)
+    return LogState(segments, start, end, end if stable is None else stable, checkpoint, config)
 
 
 def bounds(found: Candidate | None) -> tuple[int, int] | None:

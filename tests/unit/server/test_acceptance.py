@@ -9,8 +9,8 @@ import pytest
 from barnabas.client.errors import CannotConnect
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.quotas.keys import QuotaEntity
-from barnabas.server.connection import Connection
-from barnabas.server.connection_limits import ConnectionLimits
+from barnabas.server.network.connection import Connection
+from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.wire.messages.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,

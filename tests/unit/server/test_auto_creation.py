@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from barnabas.server import auto_creation
-from barnabas.server.auto_creation import LINES, LINES_MS
+from barnabas.server.controller import auto_creation
+from barnabas.server.controller.auto_creation import LINES, LINES_MS
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse

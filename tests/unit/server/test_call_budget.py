@@ -20,7 +20,7 @@ import barnabas
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.host import open_ports
 from barnabas.records.builder import build_batch
-from barnabas.server.connection import Connection
+from barnabas.server.network.connection import Connection
 from barnabas.server.node import Node
 from barnabas.wire import codec
 from barnabas.wire.message import Message

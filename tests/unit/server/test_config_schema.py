@@ -10,7 +10,7 @@ from barnabas.metadata.controller.decision import ControllerSettings
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, CLIENT_METRICS, GROUP, TOPIC, ConfigsImage
 from barnabas.metadata.record_types import ConfigRecord
-from barnabas.server.config_schema import NodeConfigSchema
+from barnabas.server.controller.config_schema import NodeConfigSchema
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 SET, DELETE, APPEND, SUBTRACT = Operation

@@ -11,21 +11,21 @@ from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.host.memory import resize
 from barnabas.ports import Buffer, Patience, Span
 from barnabas.security.principal import ANONYMOUS
-from barnabas.server.connection import Connection
-from barnabas.server.connection_limits import ConnectionLimits
-from barnabas.server.dispatch import Entry
-from barnabas.server.foreground import Foreground
-from barnabas.server.limits import (
+from barnabas.server.network.connection import Connection
+from barnabas.server.network.connection_limits import ConnectionLimits
+from barnabas.server.network.listener import ListenerContext
+from barnabas.server.network.memory_budget import MemoryBudget
+from barnabas.server.requests.dispatch import Entry
+from barnabas.server.requests.limits import (
     BACKLOG_BYTES,
     FRAME_FIRST_BYTES,
     PENDING_REQUESTS,
     RECEIVE_BYTES,
 )
-from barnabas.server.listener import ListenerContext
-from barnabas.server.memory_budget import MemoryBudget
-from barnabas.server.quotas import Quotas
-from barnabas.server.request import Payload, Request
-from barnabas.server.request_times import RequestRecorder
+from barnabas.server.requests.quotas import Quotas
+from barnabas.server.requests.request import Payload, Request
+from barnabas.server.requests.request_times import RequestRecorder
+from barnabas.server.scheduling.foreground import Foreground
 
 PRODUCE, FETCH, METADATA, COMMIT, JOIN, HEARTBEAT = 0, 1, 3, 8, 11, 12
 MAX_REQUEST = 1 << 20

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from barnabas.server.limits import BACKLOG_FRAMES, MEMBER_GONE_MS, REQUESTS_AT_ONCE
+from barnabas.server.requests.limits import BACKLOG_FRAMES, MEMBER_GONE_MS, REQUESTS_AT_ONCE
 from tests.unit.server.test_connection import COMMIT, JOIN, METADATA, Server, frame
 
 

@@ -11,9 +11,9 @@ import pytest
 
 from barnabas.client.connection import Connection
 from barnabas.groups.shard import GroupShard
-from barnabas.server.coordinators.tickets import RequestTicket
-from barnabas.server.crowd import AT_LEAST, AT_ONCE, SHARE, Crowd
-from barnabas.server.foreground import Foreground
+from barnabas.server.coordinators.response_handles import RequestHandle
+from barnabas.server.scheduling.crowd import AT_LEAST, AT_ONCE, SHARE, Crowd
+from barnabas.server.scheduling.foreground import Foreground
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 from barnabas.wire.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
@@ -147,7 +147,7 @@ async def gather(s: Session) -> list[Connection]:
 
 def test_a_rebalance_goes_on_in_many_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     decisions = PerTurn(monkeypatch, (GroupShard, "join_group"), (GroupShard, "sync_group"))
-    answers = PerTurn(monkeypatch, (RequestTicket, "answer"))
+    answers = PerTurn(monkeypatch, (RequestHandle, "answer"))
 
     async def scenario(s: Session) -> None:
         connections = await gather(s)

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from barnabas.server.disk_space import CHECK_INTERVAL_MS, low_mark
+from barnabas.server.storage.disk_space import CHECK_INTERVAL_MS, low_mark
 from tests.unit.server.calm import Session, calm
 
 GIB = 1 << 30

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.fetch_response import FetchResult, Node, encode
-from barnabas.server.fetch_sessions import FetchPartition
+from barnabas.server.replicas.fetch_response import FetchResult, Node, encode
+from barnabas.server.replicas.fetch_sessions import FetchPartition
 from barnabas.wire import codec
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.headers import parse_response_header

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from barnabas.server.fetch_sessions import (
+from barnabas.server.replicas.fetch_sessions import (
     MAX_EPOCH,
     MIN_EVICTION_MS,
     NO_SESSION,
@@ -16,7 +16,7 @@ from barnabas.server.fetch_sessions import (
     PartitionKey,
     next_epoch,
 )
-from barnabas.server.limits import SESSION_PARTITIONS
+from barnabas.server.requests.limits import SESSION_PARTITIONS
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.uuids import ZERO
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.server.foreground import PASSED
+from barnabas.server.scheduling.foreground import PASSED
 from tests.unit.server.test_crowd import Turning
 
 TURNS = 4

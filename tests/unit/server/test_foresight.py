@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server import foresight
-from barnabas.server.foresight import FRESH_MS, REST, Foresight
-from barnabas.server.repeated_fetch import KnownFetch
-from barnabas.server.request import Payload, Request
+from barnabas.server.replicas import foresight
+from barnabas.server.replicas.foresight import FRESH_MS, REST, Foresight
+from barnabas.server.replicas.repeated_fetch import KnownFetch
+from barnabas.server.requests.request import Payload, Request
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.fetch_response import PartitionData
 from tests.unit.server.calm import Session, calm, records

@@ -14,8 +14,8 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.releases import formatted_levels, release_level
 from barnabas.metadata.snapshot import read_snapshot
 from barnabas.ports import Disk
-from barnabas.server.directories import BOOTSTRAP_CHECKPOINT, open_directories
-from barnabas.server.formatting import (
+from barnabas.server.storage.directories import BOOTSTRAP_CHECKPOINT, open_directories
+from barnabas.server.storage.formatting import (
     Formatted,
     Plan,
     format_node,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from barnabas.server.limits import REQUESTS_AT_ONCE
+from barnabas.server.requests.limits import REQUESTS_AT_ONCE
 from tests.unit.server.test_connection import (
     METADATA,
     PRODUCE,

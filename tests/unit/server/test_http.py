@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 import pytest
 
 from barnabas.ports import Ports
-from barnabas.server.http import (
+from barnabas.server.monitoring.http import (
     CONNECTIONS,
     EXCESS_BYTES,
     HEAD_BYTES,

@@ -8,9 +8,15 @@ from typing import Any
 import pytest
 
 from barnabas.server.handlers.describe_configs import FEW
-from barnabas.server.large_answers import GATE_OF, KEPT_MS, Body, Common, LargeAnswers
-from barnabas.server.limits import RECOUNT_MS, UNSENT_BYTES, UNSENT_NOTED_BYTES
-from barnabas.server.request import Request
+from barnabas.server.requests.limits import RECOUNT_MS, UNSENT_BYTES, UNSENT_NOTED_BYTES
+from barnabas.server.requests.request import Request
+from barnabas.server.requests.response_limiter import (
+    GATE_OF,
+    KEPT_MS,
+    Body,
+    Common,
+    ResponseLimiter,
+)
 from barnabas.wire.apis import API
 from barnabas.wire.message import Message
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -41,11 +47,11 @@ class Made:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.total = self.now = self.most = 0
-        begin, end = LargeAnswers.begin, LargeAnswers.end
+        begin, end = ResponseLimiter.begin, ResponseLimiter.end
         makers: set[Request] = set()
         self.asked: list[Request] = []
 
-        async def began(answers: LargeAnswers, request: Request, question: Any) -> bool:
+        async def began(answers: ResponseLimiter, request: Request, question: Any) -> bool:
             self.asked.append(request)
             made = await begin(answers, request, question)
             if made:
@@ -54,12 +60,12 @@ class Made:
                 self.most = max(self.most, len(makers))
             return made
 
-        def ended(answers: LargeAnswers, request: Request) -> None:
+        def ended(answers: ResponseLimiter, request: Request) -> None:
             makers.discard(request)
             end(answers, request)
 
-        monkeypatch.setattr(LargeAnswers, "begin", began)
-        monkeypatch.setattr(LargeAnswers, "end", ended)
+        monkeypatch.setattr(ResponseLimiter, "begin", began)
+        monkeypatch.setattr(ResponseLimiter, "end", ended)
 
 
 async def make_topic(s: Session, name: str = "wide") -> None:

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from barnabas.server import markers
-from barnabas.server.append import Appended, append_own
-from barnabas.server.coordinators.turns import LOOKS
+from barnabas.server.coordinators import markers
+from barnabas.server.replicas.append import Appended, append_own
+from barnabas.server.scheduling.turns import LOOKS
 from barnabas.wire.errors import ErrorCode
 from tests.unit.server.calm import Session, calm
 from tests.unit.server.transacting import PLAIN_END, Transactor

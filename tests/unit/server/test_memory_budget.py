@@ -8,7 +8,8 @@ import pytest
 
 from barnabas.host.memory import resize
 from barnabas.log.read import SPAN_BYTES
-from barnabas.server.limits import (
+from barnabas.server.network.memory_budget import MemoryBudget
+from barnabas.server.requests.limits import (
     BULK_BYTES,
     FETCH_FIRST_BYTES,
     FETCH_GROWTH,
@@ -24,7 +25,6 @@ from barnabas.server.limits import (
     UNSENT_BYTES,
     UNSENT_PATIENCE_TICKS,
 )
-from barnabas.server.memory_budget import MemoryBudget
 from tests.unit.server.test_connection import (
     MAX_REQUEST,
     METADATA,

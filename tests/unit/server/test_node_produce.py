@@ -12,8 +12,8 @@ from barnabas.client.errors import ClientError
 from barnabas.records.batch import read_header
 from barnabas.records.compression import Codec
 from barnabas.server.handlers.produce import REFUSED_KIB_NS
-from barnabas.server.limits import BULK_BYTES
-from barnabas.server.slices import CREDIT_NS, SHARE
+from barnabas.server.requests.limits import BULK_BYTES
+from barnabas.server.scheduling.slices import CREDIT_NS, SHARE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from barnabas.log.flush import Flush
 from barnabas.log.log import Log
-from barnabas.log.settle import Settling
 from barnabas.wire.messages.produce_request import (
     PartitionProduceData,
     ProduceRequest,
@@ -22,7 +22,7 @@ def test_nothing_is_appended_behind_what_a_clean_stop_has_settled(
 ) -> None:
     """A client may be accepted in the very turn in which the listener is closed. An event of its behind
     the last entries of the indexes would be in none of them, and the next start believes them."""
-    begin = Settling.__init__
+    begin = Flush.__init__
     settled: dict[str, int] = {}
 
     async def scenario(s: Session) -> None:
@@ -33,13 +33,13 @@ def test_nothing_is_appended_behind_what_a_clean_stop_has_settled(
         part = TopicProduceData("t", partition_data=[PartitionProduceData(0, s.batch(b"late"))])
         late = request(ProduceRequest(None, 1, 1_000, [part]), VERSION)
 
-        def noted(settling: Settling, log: Log, *, closing: bool) -> None:
+        def noted(settling: Flush, log: Log, *, closing: bool) -> None:
             begin(settling, log, closing=closing)
             if closing and log is hosted.log:
                 settled[log.path] = log.end_offset
                 Wire(node).feed(late)
 
-        monkeypatch.setattr(Settling, "__init__", noted)
+        monkeypatch.setattr(Flush, "__init__", noted)
         await s.restart()
         assert settled == {hosted.log.path: 1}
         assert hosted.log.end_offset == 1

@@ -9,9 +9,9 @@ from collections.abc import MutableMapping
 
 import pytest
 
-from barnabas.server import verification
 from barnabas.server.coordinators import transactions as coordinator
-from barnabas.server.markers import Marker, Place, write_markers
+from barnabas.server.coordinators import verification
+from barnabas.server.coordinators.markers import Marker, Place, write_markers
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from barnabas.wire.messages.delete_topics_response import DeleteTopicsResponse

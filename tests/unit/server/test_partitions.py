@@ -11,9 +11,9 @@ from barnabas.config.log_config import LogConfig
 from barnabas.log.errors import StorageError
 from barnabas.log.log import Log
 from barnabas.partition.replica import Replica
-from barnabas.server.hosted_partition import FEW_READERS, HostedPartition
-from barnabas.server.partitions import Partitions
-from barnabas.server.topic_counters import TopicCounters
+from barnabas.server.replicas.partition import FEW_READERS, HostedPartition
+from barnabas.server.replicas.partition_table import Partitions
+from barnabas.server.replicas.topic_counters import TopicCounters
 from barnabas.testing.sim import SimDisk
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.unit.log.world import TOPIC_ID, World, append

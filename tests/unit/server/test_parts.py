@@ -9,8 +9,8 @@ import pytest
 
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION, Decision
 from barnabas.replication.metadata_log import MetadataLog
-from barnabas.server import auto_creation
-from barnabas.server.parts import PART_RECORDS, parts_of
+from barnabas.server.controller import auto_creation
+from barnabas.server.controller.chunked_changes import PART_RECORDS, parts_of
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.alter_client_quotas_request import (
     AlterClientQuotasRequest,

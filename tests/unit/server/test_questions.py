@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from barnabas.server import large_answers
-from barnabas.server.dispatch import PIECE_BYTES
 from barnabas.server.handlers import list_groups
-from barnabas.server.limits import RECOUNT_MS, UNSENT_BYTES
-from barnabas.server.questions import SMALL_BYTES, SMALL_ELEMENTS
+from barnabas.server.requests import response_limiter
+from barnabas.server.requests.dispatch import PIECE_BYTES
+from barnabas.server.requests.limits import RECOUNT_MS, UNSENT_BYTES
+from barnabas.server.requests.read_only import SMALL_BYTES, SMALL_ELEMENTS
 from barnabas.wire.apis import API
 from barnabas.wire.message import Message
 from barnabas.wire.messages.describe_groups_request import DescribeGroupsRequest
@@ -127,7 +127,7 @@ def test_long_metadata_is_told_once() -> None:
 
 
 def test_frames_that_wait_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(large_answers, "WAITING_BYTES", 60_000)
+    monkeypatch.setattr(response_limiter, "WAITING_BYTES", 60_000)
 
     async def scenario(s: Session) -> None:
         leave_answers_unread(s)

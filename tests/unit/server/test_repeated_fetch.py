@@ -6,9 +6,9 @@ from typing import cast
 
 import pytest
 
-from barnabas.server.connection import Connection
-from barnabas.server.repeated_fetch import learn
-from barnabas.server.request import Request
+from barnabas.server.network.connection import Connection
+from barnabas.server.replicas.repeated_fetch import learn
+from barnabas.server.requests.request import Request
 from barnabas.wire import codec
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from tests.unit.server.calm import Session, calm, records

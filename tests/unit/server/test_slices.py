@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
-from barnabas.server.coordinators.turns import LOOKS, Turns
 from barnabas.server.handlers import DECODED
-from barnabas.server.limits import ELEMENTS_OF
-from barnabas.server.request import Request
-from barnabas.server.slices import (
+from barnabas.server.requests.limits import ELEMENTS_OF
+from barnabas.server.requests.request import Request
+from barnabas.server.scheduling.slices import (
     CALM_MS,
     CREDIT_NS,
     DEBTORS,
@@ -23,6 +22,7 @@ from barnabas.server.slices import (
     long_lists,
     taken,
 )
+from barnabas.server.scheduling.turns import LOOKS, Turns
 from barnabas.wire import codec
 from barnabas.wire.apis import API
 from barnabas.wire.layout import Where, place

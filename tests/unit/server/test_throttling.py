@@ -12,9 +12,9 @@ from barnabas.metadata.delta import MetadataDelta
 from barnabas.metadata.image import MetadataImage, Provenance
 from barnabas.metadata.record_types import ClientQuotaRecord
 from barnabas.metadata.records.client_quota_record import EntityData
-from barnabas.server.limits import MUTED_BYTES, RECEIVE_BYTES
-from barnabas.server.meter import Meter, Metered
-from barnabas.server.request import Payload, Request
+from barnabas.server.requests.limits import MUTED_BYTES, RECEIVE_BYTES
+from barnabas.server.requests.request import Payload, Request
+from barnabas.server.scheduling.meter import Meter, Metered
 from tests.unit.server.test_connection import METADATA, PRODUCE, Server, frame
 
 MS = 1_000_000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.server.limits import EXPECTED_BYTES
+from barnabas.server.requests.limits import EXPECTED_BYTES
 from tests.unit.server.test_connection import METADATA, Server, frame
 
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from barnabas.groups.shard import GroupShard
-from barnabas.server.coordinators import turns
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
-from barnabas.server.markers import Marker, _append
-from barnabas.server.partition_parts import AT_ONCE
+from barnabas.server.coordinators.markers import Marker, _append
+from barnabas.server.scheduling import turns
+from barnabas.server.scheduling.chunked_partitions import AT_ONCE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from barnabas.wire.messages.offset_fetch_response import OffsetFetchResponse

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.wide import NARROW, PARTS, Wide, table
+from barnabas.server.scheduling.wide import NARROW, PARTS, Wide, table
 
 MANY = 20_000
 

@@ -11,8 +11,8 @@ import pytest
 from barnabas.metadata.controller.topics import create_topics_in_steps
 from barnabas.metadata.image import Partition
 from barnabas.metadata.steps import AT_ONCE, STEP
-from barnabas.server import hosting
-from barnabas.server.coordinators.turns import LOOKS
+from barnabas.server.replicas import replica_manager
+from barnabas.server.scheduling.turns import LOOKS
 from barnabas.testing.sim.disk import SimDisk
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_partitions_request import (
@@ -33,7 +33,7 @@ WIDE = 2 * MOST
 
 @pytest.fixture(autouse=True)
 def _few_are_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hosting, "AWAITED", 4)
+    monkeypatch.setattr(replica_manager, "AWAITED", 4)
 
 
 @pytest.mark.parametrize("stage", ["record", "from_record"])

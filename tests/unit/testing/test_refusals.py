@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, Ne
 from barnabas.server.handlers import DECODED, RAW
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
-from barnabas.testing.faults.face import BY_PARTITION
+from barnabas.testing.faults.api import BY_PARTITION
 from barnabas.testing.faults.refusals import ITEMS, can_refuse, refusal
 from barnabas.wire import codec
 from barnabas.wire.apis import API, Api

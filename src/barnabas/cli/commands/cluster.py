@@ -8,8 +8,8 @@ from barnabas.cli.commands.features import command as features
 from barnabas.cli.options import bootstrap_option, examples, format_address, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import ClusterDescription, QuorumDescription, QuorumReplica
-from barnabas.client.admin.face import Admin
 from barnabas.wire import uuids
 
 

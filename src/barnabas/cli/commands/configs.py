@@ -11,8 +11,8 @@ from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ConfigSource, ResourceType
-from barnabas.client.admin.face import Admin
 
 _KINDS = {
     "topic": ResourceType.TOPIC,

@@ -19,7 +19,7 @@ from barnabas.cli.properties_file import load_properties
 from barnabas.cli.session import with_cluster
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.values import ConfigError
-from barnabas.host import survey
+from barnabas.host import preflight
 
 _COLOURS = {Level.OK: "green", Level.NOTE: "blue", Level.WARNING: "yellow", Level.ERROR: "red"}
 _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERRORS}
@@ -95,26 +95,26 @@ def _before_a_start(properties: dict[str, str]) -> Iterator[Finding]:
     except ConfigError:
         config = None  # told above
     if config is not None:
-        disks = [survey.look_at_disk(os.path.abspath(path)) for path in config.log_dirs]
+        disks = [preflight.look_at_disk(os.path.abspath(path)) for path in config.log_dirs]
         yield from configuration.judge_values(config)
         yield from configuration.judge_listeners(config)
         running = any(disk.in_use for disk in disks)
         for listener in config.listeners:
             host = None if listener.everywhere else listener.host
-            problem = survey.cannot_listen(host, listener.port)
+            problem = preflight.cannot_listen(host, listener.port)
             yield configuration.judge_opening(listener, problem, running=running)
         for told in config.advertised_broker_listeners:
-            if told.host and not told.everywhere and not survey.resolves(told.host):
+            if told.host and not told.everywhere and not preflight.resolves(told.host):
                 yield error(
                     "listeners",
                     f"Clients are told {told.host}, which has no address here.",
                     "Advertise a name that the clients' machines can resolve.",
                 )
-    clock = survey.look_at_clock()
+    clock = preflight.look_at_clock()
     if config is not None:
         yield from machine.judge_disks(disks, clock.wall_ms)
     yield from machine.judge_clock(clock)
-    yield from machine.judge_limits(survey.look_at_limits())
+    yield from machine.judge_limits(preflight.look_at_limits())
     yield from machine.judge_versions(__version__, sys.version_info[:3], _uvloop())
 
 

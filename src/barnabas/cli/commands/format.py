@@ -20,7 +20,7 @@ from barnabas.log.directory import BadDirectory
 from barnabas.metadata.features import METADATA_VERSION
 from barnabas.metadata.releases import formatted_levels, release_level, release_name
 from barnabas.ports import Random
-from barnabas.server.formatting import (
+from barnabas.server.storage.formatting import (
     Formatted,
     Plan,
     format_node,

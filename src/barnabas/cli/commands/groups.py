@@ -20,8 +20,8 @@ from barnabas.cli.resets import (
     within,
 )
 from barnabas.cli.session import with_admin, with_cluster
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.groups import GroupDescription, GroupMember
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster

@@ -7,7 +7,7 @@ import click
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, table
 from barnabas.cli.session import with_cluster
-from barnabas.client.admin.face import Admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.storage import LogDirDescription
 from barnabas.client.cluster import Cluster
 from barnabas.wire.errors import ErrorCode

@@ -11,7 +11,7 @@ from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import bootstrap_option, examples, output_option, parse_pairs
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin
-from barnabas.client.admin.face import Admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.quotas import EntityQuotas, QuotaAlteration
 
 Command = TypeVar("Command", bound=Callable[..., Any])

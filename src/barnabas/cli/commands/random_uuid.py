@@ -6,7 +6,7 @@ import click
 
 from barnabas.cli.options import examples
 from barnabas.host.random_ import HostRandom
-from barnabas.server.directories import new_id
+from barnabas.server.storage.directories import new_id
 from barnabas.wire import uuids
 
 

@@ -185,7 +185,7 @@ def _run(properties: dict[str, str], log_format: str, cluster_id: str | None) ->
 
 
 def _described(node: Node, ports: Ports) -> Iterable[tuple[str, Mapping[str, object]]]:
-    from barnabas.server.dump import describe
+    from barnabas.server.monitoring.dump import describe
 
     return describe(node, ports.executor)
 

@@ -14,8 +14,8 @@ from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.positions import Anchor, Start, clamp, parse_start
 from barnabas.cli.session import with_admin, with_cluster
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.progress import Failure as Cause
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.cluster import Cluster

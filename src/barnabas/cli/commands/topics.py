@@ -15,9 +15,9 @@ from barnabas.cli.explain import explain
 from barnabas.cli.options import bootstrap_option, examples, filled, output_option, parse_pairs
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin, with_cluster
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ConfigSource, ResourceType
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.admin.progress import Failure as Cause
 from barnabas.client.admin.topic_pages import PartitionDescription, TopicDescription

@@ -14,8 +14,8 @@ from barnabas.cli.hanging import abort_at, find_hanging
 from barnabas.cli.options import bootstrap_option, examples, filled, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin, with_cluster
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.admin.transactions import TransactionDescription
 from barnabas.client.cluster import Cluster

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
-from barnabas.host.survey import ClockFacts, DiskFacts, LimitFacts
-from barnabas.server.disk_space import low_mark
+from barnabas.host.preflight import ClockFacts, DiskFacts, LimitFacts
+from barnabas.server.storage.disk_space import low_mark
 
 _GIB = 1 << 30
 _MIB = 1 << 20

@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
 from barnabas.cli.options import format_address
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import BrokerDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ConfigSource, ResourceType
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.storage import LogDirDescription
 from barnabas.client.admin.topic_pages import TopicDescription
 from barnabas.client.cluster import Cluster
-from barnabas.host.survey import reach
-from barnabas.server.disk_space import low_mark
+from barnabas.host.preflight import reach
+from barnabas.server.storage.disk_space import low_mark
 
 _GIB = 1 << 30
 

@@ -25,7 +25,7 @@ from barnabas.client.admin.transactions import (
     TransactionDescription,
     TransactionListing,
 )
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 

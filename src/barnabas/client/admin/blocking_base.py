@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from barnabas.client.admin.face import Admin
+from barnabas.client.admin.api import Admin
 from barnabas.client.errors import CannotConnect, ClientError
 from barnabas.host.background import LoopThread
 

@@ -10,7 +10,7 @@ from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.groups import Groups
 from barnabas.client.admin.progress import COORDINATOR, Failure
 from barnabas.client.admin.routes import GROUP, by_topic, coordinator, coordinators
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_groups_request import DeleteGroupsRequest

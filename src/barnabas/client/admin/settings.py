@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from barnabas.client import elsewhere
+from barnabas.client import unsupported_configs
 from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.admin.calls import AdminConfig
 from barnabas.client.cluster import Address
@@ -30,7 +30,7 @@ def admin_settings(
     config: Mapping[str, object] | None, options: Mapping[str, object]
 ) -> AdminSettings:
     """What `Admin` was given. Raises `ValueError`, for a name that there is not with the nearest."""
-    given = named(config, options, ADMIN, elsewhere.ADMIN)
+    given = named(config, options, ADMIN, unsupported_configs.ADMIN)
     addresses = parse_addresses(given.pop(_BOOTSTRAP, DEFAULT))
     client: dict[str, Any] = {}
     admin: dict[str, Any] = {}

@@ -9,9 +9,8 @@ from types import TracebackType
 from typing import Any, TypeVar
 
 from barnabas.client.consumer.arguments import Configured
+from barnabas.client.consumer.commit_holds import CommitHolds
 from barnabas.client.consumer.decoding import MustAsk
-from barnabas.client.consumer.holders import Holders
-from barnabas.client.consumer.leases import OffsetAndMetadata
 from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
@@ -19,12 +18,13 @@ from barnabas.client.consumer.running import (
     Offsets,
     Running,
 )
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.client.processing.failures import Retry
-from barnabas.client.processing.lanes import Order
+from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.processor import Processor
 from barnabas.host.background import Latch, Lock, LoopThread, Thread, current_thread
@@ -57,7 +57,7 @@ class Consumer(Configured[K, V]):
         self._processor: Processor | None = None
         running = Running(self._setup, self._heard, self._tell)
         self._executor = running.ports.executor
-        self._holders = Holders(
+        self._holders = CommitHolds(
             lambda: running.soon(running.engine.moved),
             commits=self._setup.config.group_id is not None,
         )

@@ -7,8 +7,13 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.consumer.leases import CommitRefused, Lease, Leases, OffsetAndMetadata
 from barnabas.client.consumer.member import Member
+from barnabas.client.consumer.subscription_state import (
+    AssignedPartition,
+    CommitRefused,
+    OffsetAndMetadata,
+    SubscriptionState,
+)
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.events import CommitAnswered
@@ -33,7 +38,11 @@ class Commits:
     """What a group has committed, and commits of this consumer."""
 
     def __init__(
-        self, cluster: Cluster, coordinator: Coordinator, leases: Leases, instance_id: str | None
+        self,
+        cluster: Cluster,
+        coordinator: Coordinator,
+        leases: SubscriptionState,
+        instance_id: str | None,
     ) -> None:
         self._cluster = cluster
         self._coordinator = coordinator
@@ -104,7 +113,9 @@ class Commits:
         if self.member is not None:
             self.member.feed(CommitAnswered(code, generation))
 
-    async def fetch(self, leases: Sequence[Lease]) -> dict[TopicPartition, OffsetAndMetadata]:
+    async def fetch(
+        self, leases: Sequence[AssignedPartition]
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Where the group stands in these partitions, for as long as one of them is ours.
 
         Raises `KafkaError` for what does not pass.

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
-from barnabas.client.consumer.leases import OffsetAndMetadata
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.errors import ConnectionLost, error_code, only
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import by_topic

@@ -16,16 +16,21 @@ from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.commits import Commits
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.consumer.leases import UNKNOWN, Lease, Leases, OffsetAndMetadata
 from barnabas.client.consumer.member import Core, Member
-from barnabas.client.consumer.starts import NoOffset, next_starts, starts
+from barnabas.client.consumer.offset_reset import NoOffset, next_starts, starts
+from barnabas.client.consumer.subscription_state import (
+    UNKNOWN,
+    AssignedPartition,
+    OffsetAndMetadata,
+    SubscriptionState,
+)
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.membership.classic import ClassicMember
 from barnabas.client.membership.consumer import ConsumerMember
 from barnabas.client.membership.events import Partitions, Subscribed
-from barnabas.client.within import within
+from barnabas.client.timeout import within
 from barnabas.ports import Ports, Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -43,7 +48,7 @@ Matcher: TypeAlias = Callable[[str], bool]
 class Delivery(NamedTuple):
     """A batch on its way to the application."""
 
-    lease: Lease
+    lease: AssignedPartition
     token: object
     batch: FetchedBatch
 
@@ -60,10 +65,10 @@ class Engine:
         *,
         news: Callable[[], None],
         listener: Listener,
-        leases: Leases | None = None,
+        leases: SubscriptionState | None = None,
     ) -> None:
         self.config = config
-        self.leases = leases or Leases()
+        self.leases = leases or SubscriptionState()
         self.ready: deque[Delivery] = deque()
         self.errors: deque[Exception] = deque()
         self.fatal: Exception | None = None
@@ -338,7 +343,7 @@ class Engine:
 
     # -- positions --
 
-    async def _begin(self, leases: list[Lease]) -> None:
+    async def _begin(self, leases: list[AssignedPartition]) -> None:
         """Find out where to begin, and begin."""
         committed: Mapping[TopicPartition, OffsetAndMetadata] = {}
         open_ = [lease for lease in leases if lease.handed == UNKNOWN and lease.token is not None]
@@ -363,7 +368,7 @@ class Engine:
             self._fetcher.core.pause(lease.name, lease.paused)
         self.fill()
 
-    async def _begin_later(self, leases: list[Lease]) -> None:
+    async def _begin_later(self, leases: list[AssignedPartition]) -> None:
         """Again and again: where to begin could not be found out."""
         while leases := [lease for lease in leases if lease.token is not None]:
             await self._clock.sleep(MISSING_MS)
@@ -374,7 +379,7 @@ class Engine:
             else:
                 return
 
-    def lease(self, name: TopicPartition) -> Lease:
+    def lease(self, name: TopicPartition) -> AssignedPartition:
         """An assigned partition. Raises `ValueError`."""
         lease = self.leases.held.get(name)
         if lease is None:
@@ -399,7 +404,7 @@ class Engine:
             lease.paused = paused
         await self.rewind(leases)
 
-    async def rewind(self, leases: Iterable[Lease]) -> None:
+    async def rewind(self, leases: Iterable[AssignedPartition]) -> None:
         """What was fetched of these and not handed out is fetched again."""
         for lease in leases:
             if lease.token is None or lease.handed == UNKNOWN:
@@ -408,7 +413,7 @@ class Engine:
             self._fetcher.core.pause(lease.name, lease.paused)
         self.fill()
 
-    async def hold(self, lease: Lease, held: bool) -> None:
+    async def hold(self, lease: AssignedPartition, held: bool) -> None:
         """Fetch nothing more of this one for now, or go on; nothing is lost."""
         if lease.token is not None:
             self._fetcher.core.pause(lease.name, held or lease.paused)

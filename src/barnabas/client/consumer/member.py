@@ -34,7 +34,7 @@ from barnabas.client.membership.events import (
     Tick,
     Topics,
 )
-from barnabas.client.within import within
+from barnabas.client.timeout import within
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message

@@ -13,8 +13,8 @@ from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.decoding import Decoder
 from barnabas.client.consumer.engine import Engine, Listener
-from barnabas.client.consumer.hand import Hand
-from barnabas.client.consumer.leases import Leases, OffsetAndMetadata
+from barnabas.client.consumer.record_reader import RecordReader
+from barnabas.client.consumer.subscription_state import OffsetAndMetadata, SubscriptionState
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, OffsetAt, list_offsets
@@ -69,7 +69,7 @@ class Running:
             self.thread.stop()
             raise
         decode = None if setup.decoder is None else setup.decoder.decode
-        self.hand = Hand(self.engine, self.soon, decode)
+        self.hand = RecordReader(self.engine, self.soon, decode)
         _all.add(self)
 
     def ours(self) -> Running:
@@ -94,7 +94,7 @@ class Running:
             setup.config,
             news=news,
             listener=listener,
-            leases=Leases(Lock()),
+            leases=SubscriptionState(Lock()),
         )
         try:
             await engine.open()

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
 
-from barnabas.client import elsewhere
+from barnabas.client import unsupported_configs
 from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
@@ -37,7 +37,7 @@ def consumer_settings(config: Mapping[str, object] | None, options: Mapping[str,
     """What a consumer was given. Raises `ValueError`, for a name that there is not with the nearest."""
     kinds = {_dotted(field.name): field for field in fields(ConsumerConfig)}
     known = (*kinds, *CLIENT, *DESERIALIZERS, "bootstrap.servers")
-    given = named(config, options, known, elsewhere.CONSUMER)
+    given = named(config, options, known, unsupported_configs.CONSUMER)
     addresses = parse_addresses(given.pop("bootstrap.servers", DEFAULT))
     key, value = (conversion(name, given.pop(name, None)) for name in DESERIALIZERS)
     client: dict[str, Any] = {}

@@ -8,7 +8,7 @@ from typing import Any
 
 from barnabas.client.consumer.records import Event
 from barnabas.client.processing.failures import Retry
-from barnabas.client.processing.lanes import ORDERS, Limits, Order
+from barnabas.client.processing.key_scheduler import ORDERS, Limits, Order
 
 LEAST_HELD = 1_000
 HELD_FACTOR = 10

@@ -12,15 +12,19 @@ from collections.abc import Coroutine, Iterable
 from contextlib import suppress
 from typing import Any
 
-from barnabas.client.consumer.leases import CommitRefused, Lease, OffsetAndMetadata
 from barnabas.client.consumer.running import Running, Setup
+from barnabas.client.consumer.subscription_state import (
+    AssignedPartition,
+    CommitRefused,
+    OffsetAndMetadata,
+)
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
-from barnabas.client.processing.burial import Burial
+from barnabas.client.processing.completed_ranges import NOTHING, decode
+from barnabas.client.processing.dlq_writer import DlqWriter
 from barnabas.client.processing.failures import Again, Stop, judge
-from barnabas.client.processing.gaps import NOTHING, decode
-from barnabas.client.processing.intake import Intake, Taken
-from barnabas.client.processing.lanes import COMMIT_MS, Lanes, Mark, Part, Work
+from barnabas.client.processing.key_scheduler import COMMIT_MS, KeyScheduler, Mark, Part, Work
+from barnabas.client.processing.partition_queues import PartitionQueues, Taken
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.runners import runner_for
 from barnabas.client.processing.tracing import traced
@@ -52,14 +56,14 @@ class Processor:
         self._runner = runner_for(handler, self.loop, plan.concurrency, plan.processes, self._ended)
         self._commits = config.group_id is not None and config.enable_auto_commit
         self._revoke_timeout_ms = config.revoke_timeout_ms
-        self._lanes = Lanes(plan.order, plan.limits(config.prefetch_bytes))
-        self._intake = Intake(self._engine)
+        self._lanes = KeyScheduler(plan.order, plan.limits(config.prefetch_bytes))
+        self._intake = PartitionQueues(self._engine)
         self._ports = open_ports(self.loop)
         self._clock = self._ports.clock
-        self._burial: Burial | None = None
+        self._burial: DlqWriter | None = None
         if plan.dead_letter is not None:
-            self._burial = Burial(self._ports, setup, plan.dead_letter)
-        self._leases: dict[TopicPartition, Lease] = {}
+            self._burial = DlqWriter(self._ports, setup, plan.dead_letter)
+        self._leases: dict[TopicPartition, AssignedPartition] = {}
         self._news = asyncio.Event()
         self._woken = self._stopping = self._plain = False
         self._error: BaseException | None = None

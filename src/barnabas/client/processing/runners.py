@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeAlias, cast
 from barnabas.client.consumer.records import Event
 from barnabas.client.errors import ClientError
 from barnabas.client.handlers import runs_on_loop
-from barnabas.client.processing.lanes import Work
+from barnabas.client.processing.key_scheduler import Work
 from barnabas.host.executor import HostExecutor
 
 Handler: TypeAlias = Callable[[Event], Any]

@@ -12,7 +12,7 @@ import numpy as np
 from barnabas.client.column import Column
 from barnabas.client.producer.array_rows import ArrayRows, tails_of
 from barnabas.client.producer.columns import arrow_strings
-from barnabas.client.producer.given import HeaderColumn
+from barnabas.client.producer.validation import HeaderColumn
 from barnabas.records.array_builder import Integers, Strings
 
 

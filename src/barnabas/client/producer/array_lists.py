@@ -13,8 +13,8 @@ from typing import Any, Final
 import numpy as np
 
 from barnabas.client.producer.array_rows import ArrayRows, bounds, cuts, long, summed, tails_of
-from barnabas.client.producer.given import HeaderColumn
 from barnabas.client.producer.rows import as_strings
+from barnabas.client.producer.validation import HeaderColumn
 from barnabas.records.array_builder import Objects, Strings
 
 _AT_ONCE: Final = 2_048

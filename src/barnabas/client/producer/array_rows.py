@@ -12,9 +12,9 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from barnabas.client.producer.batches import Batch
-from barnabas.client.producer.given import HeaderColumn, headers_size
 from barnabas.client.producer.partitioner import Partitioner
 from barnabas.client.producer.rows import LONG, OVERHEAD, OVERHEAD_OF_LONG, OWN_TIME
+from barnabas.client.producer.validation import HeaderColumn, headers_size
 from barnabas.records.array_builder import (
     Integers,
     Objects,

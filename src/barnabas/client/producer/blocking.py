@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any
 
 from barnabas.client.errors import ClientError
+from barnabas.client.producer.api import transactions_of
 from barnabas.client.producer.arguments import Configured, K, V
 from barnabas.client.producer.blocking_engine import (
     BlockingDeliveries,
@@ -18,8 +19,10 @@ from barnabas.client.producer.blocking_engine import (
     Many,
     One,
 )
-from barnabas.client.producer.face import transactions_of
-from barnabas.client.producer.given import (
+from barnabas.client.producer.rows import record_size
+from barnabas.client.producer.sender import Sender
+from barnabas.client.producer.tracing import traced
+from barnabas.client.producer.validation import (
     GivenHeaders,
     as_bytes,
     as_headers,
@@ -27,9 +30,6 @@ from barnabas.client.producer.given import (
     as_time,
     check_topic,
 )
-from barnabas.client.producer.rows import record_size
-from barnabas.client.producer.sender import Sender
-from barnabas.client.producer.tracing import traced
 from barnabas.host.background import Latch, RLock, at_fork
 
 _log = logging.getLogger("barnabas.client.producer")

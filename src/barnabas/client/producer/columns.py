@@ -13,8 +13,8 @@ from struct import iter_unpack
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from barnabas.client.column import Column
-from barnabas.client.producer.given import HeaderColumn, header_column
 from barnabas.client.producer.rows import CHUNK_RECORDS, Lists
+from barnabas.client.producer.validation import HeaderColumn, header_column
 from barnabas.records.record import Headers
 
 if TYPE_CHECKING:

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from barnabas.client.chores import Chores
+from barnabas.client.background_tasks import BackgroundTasks
 from barnabas.client.errors import BufferFull, ClientError
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.deliveries import Delivery
-from barnabas.client.producer.given import GivenHeaders, as_bytes, checked_headers
 from barnabas.client.producer.sender import Sender
+from barnabas.client.producer.validation import GivenHeaders, as_bytes, checked_headers
 from barnabas.ports import Ports
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Context, Part, SerializationError
@@ -115,7 +115,7 @@ class Encoding:
         self._ports = ports
         self._sender = sender
         self._records: deque[tuple[Delivery, Raw]] = deque()
-        self._chores = Chores(lambda _: None)
+        self._chores = BackgroundTasks(lambda _: None)
 
     def encode(self, record: Raw) -> tuple[bytes | None, bytes | None] | Delivery:
         """Key and value as bytes, or the fate of a record that waits. Raises `SerializationError`,

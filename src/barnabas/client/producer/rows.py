@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.batches import Batch
-from barnabas.client.producer.given import HeaderColumn, as_time, header_column, headers_size
 from barnabas.client.producer.partitioner import Partitioner
+from barnabas.client.producer.validation import HeaderColumn, as_time, header_column, headers_size
 from barnabas.records.record import COMPILED, Headers
 
 OVERHEAD: Final = 14

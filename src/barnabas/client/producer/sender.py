@@ -9,16 +9,18 @@ from functools import partial
 from types import TracebackType
 from typing import SupportsIndex
 
-from barnabas.client.chores import Chores
+from barnabas.client.background_tasks import BackgroundTasks
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import ClientError
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.accumulator import NEVER
+from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, Parked
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.calls import ask_identity
 from barnabas.client.producer.columns import as_arrays, cut, headers_of, known, lists_as_arrays
+from barnabas.client.producer.compression import BackgroundCompression
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.deliveries import (
     Deliveries,
@@ -27,15 +29,13 @@ from barnabas.client.producer.deliveries import (
     all_settled,
     wake,
 )
-from barnabas.client.producer.given import as_partition, check_topic
-from barnabas.client.producer.packing import Packing
-from barnabas.client.producer.parking import Parked, Parking
+from barnabas.client.producer.key_hashing import KeyHashing
 from barnabas.client.producer.partitioner import BY_MURMUR2
 from barnabas.client.producer.requests import Requests
 from barnabas.client.producer.rows import Columns, check_size, checked, checked_lists
-from barnabas.client.producer.sorting import Sorting
 from barnabas.client.producer.transaction_core import State, TransactionCore
 from barnabas.client.producer.transactions import Transactions
+from barnabas.client.producer.validation import as_partition, check_topic
 from barnabas.ports import Timer
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
@@ -68,15 +68,17 @@ class Sender:
         )
         self._requests = Requests(cluster, self._config, self._core, transaction, self._pump)
         self._records = self._core.records
-        self._packing = Packing(cluster.ports.executor, self._clock, self._config, self._pump)
+        self._packing = BackgroundCompression(
+            cluster.ports.executor, self._clock, self._config, self._pump
+        )
         self._timer: Timer | None = None
         self._room: list[asyncio.Future[None]] = []
-        self._chores = Chores(self._chore_ended)
-        self._topics = Chores(self._topic_ended)
+        self._chores = BackgroundTasks(self._chore_ended)
+        self._topics = BackgroundTasks(self._topic_ended)
         """Topics, and new partitions of known ones, that records wait for."""
         self._unsent: dict[int, list[list[Batch]]] = {}
-        self._parking = Parking(self._records, self._fails)
-        self._sorting = Sorting(self._records, self._config, self._clock.monotonic_ms)
+        self._parking = AwaitingMetadata(self._records, self._fails)
+        self._sorting = KeyHashing(self._records, self._config, self._clock.monotonic_ms)
         self._failures = Failures()
         self._fatal: Exception | None = None
         self._closed = False

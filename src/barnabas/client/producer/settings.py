@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
 from typing import Any, Final, NamedTuple
 
-from barnabas.client import elsewhere
+from barnabas.client import unsupported_configs
 from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.producer.encoding import Encoder
@@ -137,7 +137,7 @@ def producer_settings(
     As in Kafka, a producer that says nothing of idempotence is idempotent unless its `acks`,
     `retries` or requests in flight forbid it.
     """
-    given = named(config, options, (*CLIENT, *PRODUCER, _BOOTSTRAP), elsewhere.PRODUCER)
+    given = named(config, options, (*CLIENT, *PRODUCER, _BOOTSTRAP), unsupported_configs.PRODUCER)
     addresses = parse_addresses(given.pop(_BOOTSTRAP, DEFAULT))
     client: dict[str, Any] = {}
     producer: dict[str, Any] = {}
@@ -184,7 +184,7 @@ def named(
     config: Mapping[str, object] | None,
     options: Mapping[str, object],
     known: Iterable[str],
-    beside: elsewhere.Elsewhere,
+    beside: unsupported_configs.Elsewhere,
 ) -> dict[str, object]:
     """All settings under Kafka's names, without those that ask for nothing here.
 
@@ -206,7 +206,7 @@ def named(
         if names[option] in found:
             raise ValueError(f"{names[option]} is given twice")
         found[names[option]] = value
-    return elsewhere.settled(found, beside)
+    return unsupported_configs.settled(found, beside)
 
 
 def _unknown(name: str, known: Iterable[str]) -> str:

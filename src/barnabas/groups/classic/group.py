@@ -10,8 +10,8 @@ from barnabas.coordinator.allowance import text_bytes
 from barnabas.coordinator.effects import Effects
 from barnabas.groups.classic.member import ClassicMember, Protocol
 from barnabas.groups.classic.subscriptions import CONSUMER, TopicSet, subscribed_topics
+from barnabas.groups.memory_accounting import ids_bytes, protocols_bytes
 from barnabas.groups.records.group_metadata_key import GroupMetadataKey
-from barnabas.groups.weights import ids_bytes, protocols_bytes
 from barnabas.wire.errors import ErrorCode
 
 
@@ -143,7 +143,7 @@ class ClassicGroup:
 
     @property
     def said_bytes(self) -> int:
-        """About what it keeps of what clients have said (`groups/weights.py`)."""
+        """About what it keeps of what clients have said (`groups/memory_accounting.py`)."""
         kind = text_bytes(self.protocol_type or "")
         return kind + max(self._members_bytes, self._generation_bytes)
 

@@ -18,7 +18,7 @@ from barnabas.groups.classic.rebalance import (
 )
 from barnabas.groups.classic.records import write_generation, write_new_group
 from barnabas.groups.classic.timers import SessionTimer
-from barnabas.groups.weights import ids_bytes, protocols_bytes
+from barnabas.groups.memory_accounting import ids_bytes, protocols_bytes
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from barnabas.groups.weights import ids_bytes, protocols_bytes
+from barnabas.groups.memory_accounting import ids_bytes, protocols_bytes
 from barnabas.wire.limits import MAX_STRING_BYTES
 from barnabas.wire.writing import too_long
 

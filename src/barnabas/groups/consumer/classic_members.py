@@ -25,7 +25,7 @@ from barnabas.groups.consumer.steps import (
     restart_session,
     subscription_changed,
 )
-from barnabas.groups.consumer.target import current_target, update_target
+from barnabas.groups.consumer.target_computation import current_target, update_target
 from barnabas.groups.consumer.timers import ConsumerTimer, Wait
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.messages.consumer_group_heartbeat_request import TopicPartitions

@@ -11,7 +11,7 @@ from barnabas.coordinator.allowance import text_bytes
 from barnabas.coordinator.effects import Effects
 from barnabas.groups.consumer.member import ConsumerMember, Partitions, Subscription, said_by
 from barnabas.groups.consumer.records import write_group_tombstones
-from barnabas.groups.consumer.targets import Targets
+from barnabas.groups.consumer.target_assignment import Targets
 from barnabas.groups.consumer.topics import in_both
 from barnabas.wire.errors import ErrorCode
 
@@ -109,7 +109,7 @@ class ConsumerGroup:
         """The names of a subscription, and about what they take."""
         self.subscribed_bytes = 0
         self.said_bytes = 0
-        """About what it keeps of what clients have said (`groups/weights.py`)."""
+        """About what it keeps of what clients have said (`groups/memory_accounting.py`)."""
         self._entries = 0
         """Partitions that are held, and topics that expressions match."""
         self.names: Counter[str] = Counter()

@@ -19,7 +19,7 @@ from barnabas.groups.consumer.steps import (
     restart_session,
     subscription_changed,
 )
-from barnabas.groups.consumer.target import update_target
+from barnabas.groups.consumer.target_computation import update_target
 from barnabas.groups.consumer.upgrade import upgrade
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.consumer_group_heartbeat_response import (

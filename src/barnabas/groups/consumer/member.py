@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from barnabas.coordinator.allowance import text_bytes
-from barnabas.groups.weights import ids_bytes, protocols_bytes
+from barnabas.groups.memory_accounting import ids_bytes, protocols_bytes
 
 FEW_NAMES: Final = 10
 """So many names of topics count as part of their member; more have a bound of their own."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.groups.classic.group import ClassicGroup
+from barnabas.groups.consumer.encoded_records import TargetRecord
 from barnabas.groups.consumer.group import ConsumerGroup, Resolved
 from barnabas.groups.consumer.member import LEFT, NOTHING, ConsumerMember
-from barnabas.groups.consumer.ready import TargetRecord
 from barnabas.groups.consumer.records import read_current, read_member, read_target
 from barnabas.groups.records.consumer_group_current_member_assignment_key import (
     ConsumerGroupCurrentMemberAssignmentKey,
@@ -47,7 +47,7 @@ from barnabas.groups.records.consumer_group_target_assignment_metadata_value imp
 
 if TYPE_CHECKING:
     from barnabas.coordinator.framing import AnyRecord
-    from barnabas.groups.consumer.ready import MemberOfGroup
+    from barnabas.groups.consumer.encoded_records import MemberOfGroup
     from barnabas.groups.state import GroupsState
     from barnabas.wire.message import Message
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.coordinator.effects import Effects, Now
+from barnabas.groups.consumer.encoded_records import write_current, write_member, write_target
 from barnabas.groups.consumer.group import ConsumerGroup
 from barnabas.groups.consumer.member import FEW_NAMES, JOINING, ConsumerMember, MemberState, said_by
-from barnabas.groups.consumer.ready import write_current, write_member, write_target
 from barnabas.groups.consumer.reconcile import Goal, Owned, reconcile
 from barnabas.groups.consumer.records import (
     write_epoch,
@@ -15,7 +15,7 @@ from barnabas.groups.consumer.records import (
     write_partition_metadata_tombstone,
 )
 from barnabas.groups.consumer.subscriptions import RegexChange, update_regexes
-from barnabas.groups.consumer.target import Target
+from barnabas.groups.consumer.target_computation import Target
 from barnabas.groups.consumer.timers import ConsumerTimer, Wait, cancel_timers
 from barnabas.wire.errors import ErrorCode, KafkaError
 

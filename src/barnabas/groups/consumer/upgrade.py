@@ -10,6 +10,7 @@ from barnabas.groups.classic.member import ClassicMember
 from barnabas.groups.classic.rebalance import refuse_join, refuse_sync
 from barnabas.groups.classic.timers import JoinTimer, SessionTimer, SyncTimer
 from barnabas.groups.consumer.embedded import read_assignment, read_subscription
+from barnabas.groups.consumer.encoded_records import write_current, write_member, write_target
 from barnabas.groups.consumer.group import CONSUMER, NAME_BYTES, ConsumerGroup
 from barnabas.groups.consumer.member import (
     ClassicFacts,
@@ -18,7 +19,6 @@ from barnabas.groups.consumer.member import (
     in_order,
     stamped,
 )
-from barnabas.groups.consumer.ready import write_current, write_member, write_target
 from barnabas.groups.consumer.records import write_epoch, write_target_epoch
 from barnabas.groups.consumer.steps import check_names
 from barnabas.groups.consumer.timers import ConsumerTimer, Wait

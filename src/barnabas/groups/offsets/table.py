@@ -6,8 +6,8 @@ from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Final, TypeAlias, TypeVar
 
 from barnabas.coordinator.allowance import Account, text_bytes
+from barnabas.groups.memory_accounting import ids_bytes
 from barnabas.groups.records.offset_commit_value import OffsetCommitValue
-from barnabas.groups.weights import ids_bytes
 
 NO_EXPIRY: Final = -1
 

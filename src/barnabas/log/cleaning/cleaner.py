@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from barnabas.log import names
 from barnabas.log.checkpoints import TopicPartition
-from barnabas.log.cleaning import choice
-from barnabas.log.cleaning.facts import facts_of, plan_of
+from barnabas.log.cleaning import selection
+from barnabas.log.cleaning.log_state import facts_of, plan_of
 from barnabas.log.cleaning.plan import CleanedGroup, Plan, Summary
 from barnabas.log.cleaning.stats import CleanerStats
 from barnabas.log.cleaning.swap import Swap, discard
@@ -156,7 +156,7 @@ class LogCleaner:
         self._timer = self._manager.clock.call_later(delay_ms, self.look)
 
     def _survey(
-        self, left: list[TopicPartition], found: list[tuple[Log, choice.Candidate]]
+        self, left: list[TopicPartition], found: list[tuple[Log, selection.Candidate]]
     ) -> None:
         """A slice of the logs, then the next; after the last the choice."""
         manager = self._manager
@@ -186,7 +186,7 @@ class LogCleaner:
             return
         manager.clock.call_later(1, lambda: self._survey(left, found))
 
-    def _judge(self, log: Log, found: list[tuple[Log, choice.Candidate]]) -> None:
+    def _judge(self, log: Log, found: list[tuple[Log, selection.Candidate]]) -> None:
         if log.offline is not None or log.blocked:
             return
         home = self._manager.homes[log.topic, log.partition]
@@ -198,16 +198,16 @@ class LogCleaner:
         if candidate is not None:
             found.append((log, candidate))
 
-    def _measure(self, log: Log) -> choice.Candidate | None:
+    def _measure(self, log: Log) -> selection.Candidate | None:
         if len(log.segments) == 1:
             return None  # the active one is not cleaned
         key = log.topic, log.partition
         facts = facts_of(log, self._manager.homes[key].cleaner_points.get(key))
-        return choice.measure(facts, self._manager.clock.wall_ms())
+        return selection.measure(facts, self._manager.clock.wall_ms())
 
-    def _choose(self, found: list[tuple[Log, choice.Candidate]]) -> None:
+    def _choose(self, found: list[tuple[Log, selection.Candidate]]) -> None:
         by_candidate = {id(candidate): log for log, candidate in found}
-        candidates = [one for log, one in found if choice.is_ready(one, log.config)]
+        candidates = [one for log, one in found if selection.is_ready(one, log.config)]
         self.stats.looked(
             self._manager.clock.monotonic_ms(),
             max((one.ratio for _, one in found), default=0.0),
@@ -215,7 +215,7 @@ class LogCleaner:
         )
         settings = self._settings()
         while len(self._runs) < settings.threads:
-            best = choice.filthiest(candidates)
+            best = selection.filthiest(candidates)
             if best is None:
                 break
             candidates.remove(best)
@@ -224,7 +224,7 @@ class LogCleaner:
 
     # -- one cleaning ----------------------------------------------------------------------------
 
-    def _clean(self, log: Log, candidate: choice.Candidate, settings: CleanerSettings) -> None:
+    def _clean(self, log: Log, candidate: selection.Candidate, settings: CleanerSettings) -> None:
         key = (log.topic, log.partition)
         if self._manager.logs.get(key) is not log or log.offline is not None or log.blocked:
             return
@@ -394,6 +394,6 @@ class LogCleaner:
 
 def _work(plan: Plan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
     # Imported where the work is done: in most nodes that is another process.
-    from barnabas.log.cleaning.work import clean
+    from barnabas.log.cleaning.compactor import clean
 
     return clean(plan, bench)

@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING, Any, Final
 from barnabas.config.own import MEMBERS_BYTES, OFFSETS_BYTES
 from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.administration import deletion_bytes
-from barnabas.groups.classic.given import Given, GivenIds
+from barnabas.groups.classic.issued_member_ids import Given, IssuedMemberIds
 from barnabas.groups.classic.joining import JoiningMembers
 from barnabas.groups.consumer.assignors import CLASS_NAMES
 from barnabas.groups.consumer.group import Resolved
 from barnabas.groups.context import RequestContext
 from barnabas.groups.counters import GroupCounters
-from barnabas.groups.offsets.leftovers import deleted
+from barnabas.groups.offsets.tombstones import deleted
 from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.settings import ConsumerGroupSettings, GroupSettings
 from barnabas.groups.shard import GroupShard
 from barnabas.metadata.features import GROUP_VERSION
 from barnabas.security.operations import Operation
+from barnabas.server.coordinators.fast_path import KnownRequests
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, partitions_wanted
 from barnabas.server.coordinators.metadata_view import GroupConfigs, ImageTopics
-from barnabas.server.coordinators.repeats import KnownRequests
+from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
-from barnabas.server.coordinators.tickets import FutureTicket, RequestTicket
-from barnabas.server.limits import SUBSCRIBED_BYTES
-from barnabas.server.refusals import Refusals, allowance_of
+from barnabas.server.monitoring.limit_log import Refusals, allowance_of
+from barnabas.server.requests.limits import SUBSCRIBED_BYTES
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from barnabas.metadata.delta import MetadataDelta
     from barnabas.metadata.image import MetadataImage
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
     from barnabas.wire.messages.delete_groups_response import DeleteGroupsResponse
 
 _MINUTE_MS: Final = 60_000
@@ -52,7 +52,7 @@ class GroupCoordinator:
         self._configs = configs
         self.counters = GroupCounters()
         self.known = KnownRequests()
-        self._given = GivenIds()
+        self._given = IssuedMemberIds()
         self._joining = JoiningMembers()
         self._clearing = False
         """Whether deleted topics and groups are being cleared up after."""
@@ -95,7 +95,7 @@ class GroupCoordinator:
         return used + more > SUBSCRIBED_BYTES
 
     def run(
-        self, group_id: str, ticket: RequestTicket, decide: Callable[[GroupShard, Now], Effects]
+        self, group_id: str, ticket: RequestHandle, decide: Callable[[GroupShard, Now], Effects]
     ) -> None:
         """Let the shard of a group decide; its effects answer the ticket."""
         self.runtime.run(group_id, self._and_resolve(group_id, decide), ticket)
@@ -148,18 +148,18 @@ class GroupCoordinator:
         )
 
     async def ask(
-        self, group_id: str, decide: Callable[[GroupShard, Now, FutureTicket], Effects]
+        self, group_id: str, decide: Callable[[GroupShard, Now, FutureHandle], Effects]
     ) -> Any:
         """The same for one of several groups of a request. Raises `KafkaError`."""
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         self.runtime.run(group_id, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
 
     async def ask_partition(
-        self, number: int, decide: Callable[[GroupShard, Now, FutureTicket], Effects]
+        self, number: int, decide: Callable[[GroupShard, Now, FutureHandle], Effects]
     ) -> Any:
         """The same for a partition. Raises `KafkaError`."""
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         self.runtime.run_on(number, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
 
@@ -197,7 +197,7 @@ class GroupCoordinator:
     async def delete_group(self, group_id: str) -> ErrorCode:
         """DeleteGroups, one group. Raises `KafkaError`."""
 
-        def decide(shard: GroupShard, now: Now, ticket: FutureTicket) -> Effects:
+        def decide(shard: GroupShard, now: Now, ticket: FutureHandle) -> Effects:
             del now
             number = self.runtime.partition_of(group_id)
             # Kafka deletes in one batch, and refuses a group that does not fit into one.

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
     from barnabas.coordinator.effects import Shard
     from barnabas.ports import Buffer, Clock, Executor
-    from barnabas.server.coordinators.turns import Turn
-    from barnabas.server.hosted_partition import HostedPartition
+    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.scheduling.turns import Turn
 
 log = logging.getLogger("barnabas.server")
 

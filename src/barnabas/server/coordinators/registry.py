@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, TRANSACTION_STATE
-from barnabas.server.coordinators.turns import Turns
+from barnabas.server.scheduling.turns import Turns
 
 if TYPE_CHECKING:
     from barnabas.metadata.delta import MetadataDelta

@@ -15,10 +15,10 @@ from barnabas.coordinator.placement import partition_for
 from barnabas.log.errors import LogDamaged
 from barnabas.records.batch import read_header
 from barnabas.records.builder import NewRecord, build_batch, cuts
-from barnabas.server.append import append_own
 from barnabas.server.coordinators.loading import Doors, client_error, load_shard
 from barnabas.server.coordinators.timers import Timers
-from barnabas.server.hosted_partition import HostedPartition
+from barnabas.server.replicas.append import append_own
+from barnabas.server.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from barnabas.metadata.delta import MetadataDelta
     from barnabas.metadata.image import MetadataImage
     from barnabas.server.broker import Broker
-    from barnabas.server.fetch_sessions import PartitionKey
+    from barnabas.server.replicas.fetch_sessions import PartitionKey
 
 log = logging.getLogger("barnabas.server")
 

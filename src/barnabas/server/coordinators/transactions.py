@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 from barnabas.config.own import TRANSACTIONS_BYTES
 from barnabas.metadata.features import TRANSACTION_VERSION
 from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE, partitions_wanted
+from barnabas.server.coordinators.markers import Marker, write_markers
+from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
-from barnabas.server.coordinators.tickets import FutureTicket
-from barnabas.server.markers import Marker, write_markers
-from barnabas.server.refusals import allowance_of
+from barnabas.server.monitoring.limit_log import allowance_of
 from barnabas.transactions.record_types import TRANSACTION_RECORDS
 from barnabas.transactions.settings import TransactionSettings
 from barnabas.transactions.shard import TransactionShard
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from barnabas.config.broker import BrokerConfig
     from barnabas.coordinator.effects import Effects, Now, Ticket
     from barnabas.server.broker import Broker
-    from barnabas.server.markers import Place
+    from barnabas.server.coordinators.markers import Place
 
 log = logging.getLogger("barnabas.server")
 
@@ -87,20 +87,20 @@ class TransactionCoordinator:
     async def ask(
         self,
         transactional_id: str,
-        decide: Callable[[TransactionShard, Now, FutureTicket], Effects],
+        decide: Callable[[TransactionShard, Now, FutureHandle], Effects],
     ) -> Any:
         """The same for one of several questions of a request. Raises `KafkaError`."""
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         self.runtime.run(transactional_id, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
 
     async def ask_partition(
         self,
         number: int,
-        decide: Callable[[TransactionShard, Now, FutureTicket], Effects],
+        decide: Callable[[TransactionShard, Now, FutureHandle], Effects],
     ) -> Any:
         """The same for a partition. Raises `KafkaError`."""
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         self.runtime.run_on(number, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
 

@@ -14,8 +14,8 @@ from collections.abc import Mapping, MutableMapping
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.topics import INTERNAL_TOPICS
-from barnabas.server.wide import Wide
+from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.scheduling.wide import Wide
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_partitions_to_txn_request import (
     AddPartitionsToTxnRequest,
@@ -30,7 +30,7 @@ from barnabas.wire.messages.add_partitions_to_txn_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
     from barnabas.transactions.transaction import Place
 
 FENCED_FROM: Final = 2

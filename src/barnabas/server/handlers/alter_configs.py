@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from barnabas.metadata.controller.configs import alter_configs
 from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.image import MetadataImage
-from barnabas.server.config_access import decide, for_controller, in_order
+from barnabas.server.controller.config_access import decide, for_controller, in_order
 from barnabas.wire.messages.alter_configs_request import AlterConfigsRequest, AlterConfigsResource
 from barnabas.wire.messages.alter_configs_response import (
     AlterConfigsResourceResponse,
@@ -22,7 +22,7 @@ from barnabas.wire.messages.alter_configs_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

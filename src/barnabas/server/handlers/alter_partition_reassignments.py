@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
 from barnabas.metadata.controller.reassignments import alter_reassignments
 from barnabas.security.operations import Operation
-from barnabas.server.partition_parts import is_large, merged, parts_of
-from barnabas.server.slices import taken
+from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
+from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -27,7 +27,7 @@ from barnabas.wire.messages.alter_partition_reassignments_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

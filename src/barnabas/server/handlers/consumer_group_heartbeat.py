@@ -15,15 +15,15 @@ from typing import TYPE_CHECKING, Any
 from barnabas.groups.consumer.heartbeat import refuse_heartbeat
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import consumer_groups_enabled, context_of
-from barnabas.server.coordinators.tickets import RequestTicket
-from barnabas.server.slices import LARGE_BYTES
+from barnabas.server.coordinators.response_handles import RequestHandle
+from barnabas.server.scheduling.slices import LARGE_BYTES
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
 from barnabas.wire.messages.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 def handle(
@@ -59,7 +59,7 @@ async def _in_slices(
 
 
 def _run(broker: Broker, request: Request, message: ConsumerGroupHeartbeatRequest) -> None:
-    ticket = RequestTicket(request, refuse_heartbeat)
+    ticket = RequestHandle(request, refuse_heartbeat)
     context = context_of(broker, request)
     broker.coordinators.groups.run(
         message.group_id,

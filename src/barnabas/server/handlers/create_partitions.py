@@ -14,8 +14,8 @@ from barnabas.metadata.controller.partitions import create_partitions_in_steps
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps
 from barnabas.security.operations import Operation
-from barnabas.server.parts import decide_in_parts
-from barnabas.server.slices import taken
+from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,
@@ -28,7 +28,7 @@ from barnabas.wire.messages.create_partitions_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 QUOTA_ERROR_FROM: Final = 3
 

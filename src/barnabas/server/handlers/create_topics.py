@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation
-from barnabas.server.topic_creation import create
+from barnabas.server.controller.topic_creation import create
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_topics_request import CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import (
@@ -21,7 +21,7 @@ from barnabas.wire.messages.create_topics_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 QUOTA_ERROR_FROM: Final = 6
 #: Topics whose answers, with all their configs, need not wait for other large ones.

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.log.retention import raise_log_start
 from barnabas.security.operations import Operation
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.topics import INTERNAL_TOPICS
-from barnabas.server.wide import table
+from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_records_request import DeleteRecordsRequest
 from barnabas.wire.messages.delete_records_response import (
@@ -27,7 +27,7 @@ from barnabas.wire.messages.delete_records_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 HIGH_WATERMARK: Final = -1
 NO_LOW_WATERMARK: Final = -1

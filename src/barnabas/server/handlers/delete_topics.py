@@ -13,8 +13,8 @@ from barnabas.metadata.controller.decision import Charge, Decision
 from barnabas.metadata.controller.topic_deletion import delete_topics
 from barnabas.metadata.image import MetadataImage
 from barnabas.security.operations import Operation
-from barnabas.server.parts import decide_in_parts
-from barnabas.server.slices import taken
+from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.slices import taken
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
@@ -25,7 +25,7 @@ from barnabas.wire.messages.delete_topics_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 QUOTA_ERROR_FROM: Final = 5
 #: Records that take as long as a deletion: logs are closed, directories renamed.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.authorization import CLUSTER_NAME, NOT_REQUESTED
+from barnabas.server.requests.authorization import CLUSTER_NAME, NOT_REQUESTED
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_cluster_request import DescribeClusterRequest
 from barnabas.wire.messages.describe_cluster_response import (
@@ -19,7 +19,7 @@ from barnabas.wire.messages.describe_cluster_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 BROKERS: Final = 1
 CONTROLLERS: Final = 2

@@ -17,9 +17,14 @@ from barnabas.coordinator.allowance import text_bytes
 from barnabas.metadata.controller.topic_names import check_topic_name
 from barnabas.metadata.image.configs import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.security.operations import Operation
-from barnabas.server import log_levels
-from barnabas.server.config_access import KNOWN_TYPES, check_node_id, refusal, unknown_type
-from barnabas.server.wide import table
+from barnabas.server.controller.config_access import (
+    KNOWN_TYPES,
+    check_node_id,
+    refusal,
+    unknown_type,
+)
+from barnabas.server.monitoring import log_levels
+from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.limits import SLICE
 from barnabas.wire.messages.describe_configs_request import (
@@ -35,7 +40,7 @@ from barnabas.wire.messages.describe_configs_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 #: Resources whose configs need not wait for other large answers: forty kilobytes each.
 FEW: Final = 10

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.log.usage import measure
 from barnabas.metadata.features import MV_CORDONED_LOG_DIRS
 from barnabas.security.operations import Operation
-from barnabas.server.wide import Wide
+from barnabas.server.scheduling.wide import Wide
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_log_dirs_request import DescribeLogDirsRequest
 from barnabas.wire.messages.describe_log_dirs_response import (
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from barnabas.log.directory import LogDirectory
     from barnabas.log.usage import DirectoryUsage
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 #: A look at the files of a partition costs as much as so many elements, and takes a thread from logs.
 DISK_ELEMENTS: Final = 32

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.topic_names import check_topic_name
 from barnabas.security.operations import Operation
-from barnabas.server.topics import made_when_used
-from barnabas.server.wide import table
+from barnabas.server.controller.topics import made_when_used
+from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.describe_producers_request import DescribeProducersRequest
 from barnabas.wire.messages.describe_producers_response import (
@@ -25,7 +25,7 @@ from barnabas.wire.messages.describe_producers_response import (
 if TYPE_CHECKING:
     from barnabas.partition.producer_entry import ProducerEntry
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

@@ -22,7 +22,7 @@ from barnabas.wire.messages.describe_quorum_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 def handle(

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from barnabas.metadata.image.topics import Topic
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.large_answers import AT_ONCE
-from barnabas.server.topics import INTERNAL_TOPICS, leader_or_error, unknown_topic
+from barnabas.server.controller.topics import INTERNAL_TOPICS, leader_or_error, unknown_topic
+from barnabas.server.requests.response_limiter import AT_ONCE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_topic_partitions_request import (
     DescribeTopicPartitionsRequest,
@@ -27,7 +27,7 @@ from barnabas.wire.messages.describe_topic_partitions_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

@@ -15,9 +15,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation
-from barnabas.server.dispatch import read_large
-from barnabas.server.fetch_response import FetchResult, encode
-from barnabas.server.fetch_sessions import (
+from barnabas.server.controller.metadata_fetch import fetch_metadata
+from barnabas.server.replicas.delayed_fetch import READ_COMMITTED, READ_UNCOMMITTED, DelayedFetch
+from barnabas.server.replicas.fetch_response import FetchResult, encode
+from barnabas.server.replicas.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
     NO_SESSION,
@@ -25,19 +26,18 @@ from barnabas.server.fetch_sessions import (
     FetchSession,
     PartitionKey,
 )
-from barnabas.server.fetching import READ_COMMITTED, READ_UNCOMMITTED, FetchOperation
-from barnabas.server.foresight import Foresight
-from barnabas.server.metadata_fetch import fetch_metadata
-from barnabas.server.meter import Longest
-from barnabas.server.repeated_fetch import KnownFetch, learn
-from barnabas.server.slices import LARGE_BYTES
+from barnabas.server.replicas.foresight import Foresight
+from barnabas.server.replicas.repeated_fetch import KnownFetch, learn
+from barnabas.server.requests.dispatch import read_large
+from barnabas.server.scheduling.meter import Longest
+from barnabas.server.scheduling.slices import LARGE_BYTES
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.fetch_request import FetchRequest
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Payload, Request
+    from barnabas.server.requests.request import Payload, Request
 
 IDS_FROM: Final = 13
 SESSIONS_FROM: Final = 7
@@ -69,7 +69,7 @@ def handle(broker: Broker, request: Request, message: FetchRequest | None = None
     if connection.outbox.large and not connection.on_controller:
         connection.outbox.look()
     operation = _begin(broker, request, message)
-    if isinstance(operation, FetchOperation):
+    if isinstance(operation, DelayedFetch):
         return operation.start(message.max_wait_ms)
     return operation
 
@@ -88,7 +88,7 @@ def _read_on(
     payload = foresight.answer(request, known, message.topics[0].partitions[0].fetch_offset)
     if payload is None:
         operation = _begin(broker, request, message)
-        if not isinstance(operation, FetchOperation):
+        if not isinstance(operation, DelayedFetch):
             return operation
         payload = operation.start(message.max_wait_ms)
         known.following = -1 if payload is None else operation.following
@@ -111,13 +111,13 @@ def _foresee(
     if foresight.sent(known):
         message.topics[0].partitions[0].fetch_offset = known.following
         operation = _begin(broker, request, message)
-        if isinstance(operation, FetchOperation):
+        if isinstance(operation, DelayedFetch):
             foresight.make(known, operation)
 
 
 def _begin(
     broker: Broker, request: Request, message: FetchRequest
-) -> FetchOperation | Payload | None:
+) -> DelayedFetch | Payload | None:
     """What is left to do is to read; or the answer, if that is no matter of partitions."""
     version = request.api_version
     replica_id = message.replica_id
@@ -140,7 +140,7 @@ def _begin(
             version, request.correlation_id, NO_SESSION, found, (), throttle_ms=throttle_ms
         )
     session, session_id, full = found
-    return FetchOperation(
+    return DelayedFetch(
         broker,
         request,
         session,

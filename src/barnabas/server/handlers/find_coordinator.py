@@ -22,7 +22,7 @@ from barnabas.wire.messages.find_coordinator_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker, NodeAddress
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 BATCHED_FROM: Final = 4
 GROUP, TRANSACTION, SHARE = 0, 1, 2

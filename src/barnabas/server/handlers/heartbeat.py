@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.tickets import RequestTicket
+from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.heartbeat_request import HeartbeatRequest
 from barnabas.wire.messages.heartbeat_response import HeartbeatResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 def handle(broker: Broker, request: Request, message: HeartbeatRequest) -> HeartbeatResponse | None:
@@ -27,7 +27,7 @@ def handle(broker: Broker, request: Request, message: HeartbeatRequest) -> Heart
         return _refuse(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
         return _refuse(ErrorCode.INVALID_GROUP_ID)
-    ticket = RequestTicket(request, _refuse)
+    ticket = RequestHandle(request, _refuse)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, now: shard.heartbeat(message, ticket, now)
     )

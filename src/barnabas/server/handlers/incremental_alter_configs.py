@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from barnabas.metadata.controller.configs import incremental_alter_configs
 from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.image import MetadataImage
-from barnabas.server import log_levels
-from barnabas.server.config_access import decide, for_controller, in_order
+from barnabas.server.controller.config_access import decide, for_controller, in_order
+from barnabas.server.monitoring import log_levels
 from barnabas.wire.messages.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
@@ -27,7 +27,7 @@ from barnabas.wire.messages.incremental_alter_configs_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

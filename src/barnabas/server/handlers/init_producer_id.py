@@ -18,7 +18,7 @@ from barnabas.wire.messages.init_producer_id_response import InitProducerIdRespo
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 FENCED_FROM: Final = 4
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 from barnabas.groups.classic.rebalance import refuse_join
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import context_of
-from barnabas.server.coordinators.tickets import RequestTicket
+from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.join_group_request import JoinGroupRequest
 from barnabas.wire.messages.join_group_response import JoinGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 NULL_PROTOCOL_FROM: Final = 7
 
@@ -42,7 +42,7 @@ def handle(broker: Broker, request: Request, message: JoinGroupRequest) -> JoinG
         return refuse(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
         return finish(refuse_join(ErrorCode.INVALID_GROUP_ID, message.member_id))
-    ticket = RequestTicket(request, refuse, finish)
+    ticket = RequestHandle(request, refuse, finish)
     context = context_of(broker, request)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, now: shard.join_group(context, message, ticket, now)

@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.tickets import RequestTicket
+from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.leave_group_request import LeaveGroupRequest, MemberIdentity
 from barnabas.wire.messages.leave_group_response import LeaveGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 MEMBERS_FROM: Final = 3
 
@@ -33,9 +33,9 @@ def handle(
         return _refuse(ErrorCode.INVALID_GROUP_ID)
     if request.api_version < MEMBERS_FROM:
         message = LeaveGroupRequest(group_id, members=[MemberIdentity(message.member_id)])
-        ticket = RequestTicket(request, _refuse, _one)
+        ticket = RequestHandle(request, _refuse, _one)
     else:
-        ticket = RequestTicket(request, _refuse)
+        ticket = RequestHandle(request, _refuse)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, now: shard.leave_group(message, ticket, now)
     )

@@ -20,7 +20,7 @@ from barnabas.wire.messages.list_config_resources_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 #: In the order in which Kafka lists them.
 _KINDS: Final = (GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC)

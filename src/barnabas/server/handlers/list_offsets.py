@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from barnabas.log.errors import LogDamaged
 from barnabas.log.timestamps import by_max_timestamp, by_timestamp, run_search
 from barnabas.security.operations import Operation
-from barnabas.server.fetching import READ_COMMITTED, READ_UNCOMMITTED
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.wide import table
+from barnabas.server.replicas.delayed_fetch import READ_COMMITTED, READ_UNCOMMITTED
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest
 from barnabas.wire.messages.list_offsets_response import (
@@ -29,7 +29,7 @@ from barnabas.wire.messages.list_offsets_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 LATEST: Final = -1
 EARLIEST: Final = -2

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.reassignments import list_reassignments
 from barnabas.security.operations import Operation
-from barnabas.server.slices import pieces
+from barnabas.server.scheduling.slices import pieces
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.list_partition_reassignments_request import (
     ListPartitionReassignmentsRequest,
@@ -23,7 +23,7 @@ from barnabas.wire.messages.list_partition_reassignments_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

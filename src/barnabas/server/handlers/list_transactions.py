@@ -25,7 +25,7 @@ from barnabas.wire.messages.list_transactions_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 _STATES: Final = frozenset(STATE_NAMES.values())
 

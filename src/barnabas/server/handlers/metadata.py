@@ -24,10 +24,10 @@ from typing import TYPE_CHECKING, Any
 
 from barnabas.metadata.image.topics import Topic, TopicsImage
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.authorization import CLUSTER_NAME, NOT_REQUESTED
-from barnabas.server.large_answers import AT_ONCE
-from barnabas.server.topics import INTERNAL_TOPICS, leader_or_error, unknown_topic
-from barnabas.server.wide import table
+from barnabas.server.controller.topics import INTERNAL_TOPICS, leader_or_error, unknown_topic
+from barnabas.server.requests.authorization import CLUSTER_NAME, NOT_REQUESTED
+from barnabas.server.requests.response_limiter import AT_ONCE
+from barnabas.server.scheduling.wide import table
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.limits import SLICE
@@ -41,7 +41,7 @@ from barnabas.wire.messages.metadata_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 def handle(

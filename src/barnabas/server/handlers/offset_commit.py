@@ -18,9 +18,9 @@ from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.offsets.commit import refuse_commit
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import context_of
-from barnabas.server.coordinators.tickets import FutureTicket, RequestTicket
-from barnabas.server.partition_parts import commit_in_parts, is_large, merged
-from barnabas.server.slices import taken
+from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
+from barnabas.server.scheduling.chunked_partitions import commit_in_parts, is_large, merged
+from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequest
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequestPartition as Partition
@@ -34,7 +34,7 @@ from barnabas.wire.messages.offset_commit_response import (
 if TYPE_CHECKING:
     from barnabas.groups.shard import GroupShard
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 IDS_FROM: Final = 10
 
@@ -58,7 +58,7 @@ def handle(
         _merge(response, refused)
         return response
 
-    ticket = RequestTicket(request, lambda error: refuse_commit(message, error), finish)
+    ticket = RequestHandle(request, lambda error: refuse_commit(message, error), finish)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, now: shard.commit_offsets(context, message, ticket, now)
     )
@@ -81,7 +81,7 @@ async def _commit_in_parts(
     message.topics, _ = await slices.split(lambda topic: bool(topic.partitions), message.topics)
 
     def decide(
-        part: OffsetCommitRequest, ticket: FutureTicket, shard: GroupShard, now: Now
+        part: OffsetCommitRequest, ticket: FutureHandle, shard: GroupShard, now: Now
     ) -> Effects:
         return shard.commit_offsets(context, part, ticket, now)
 

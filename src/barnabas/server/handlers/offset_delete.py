@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.tickets import RequestTicket
+from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_delete_request import (
     OffsetDeleteRequest,
@@ -24,7 +24,7 @@ from barnabas.wire.messages.offset_delete_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 def handle(
@@ -44,7 +44,7 @@ def handle(
             _merge(response, refused)
         return response
 
-    ticket = RequestTicket(request, _refuse, finish)
+    ticket = RequestHandle(request, _refuse, finish)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, _: shard.delete_offsets(message, ticket)
     )

@@ -16,9 +16,9 @@ from barnabas.coordinator.effects import Effects, Now, Ticket
 from barnabas.groups.offsets.fetch import refuse_fetch
 from barnabas.groups.shard import GroupShard
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.partition_parts import is_large, merged, parts_of
-from barnabas.server.slices import taken
-from barnabas.server.wide import table
+from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
+from barnabas.server.scheduling.slices import taken
+from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequest,
@@ -37,7 +37,7 @@ from barnabas.wire.uuids import ZERO
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 GROUP_ERROR_FROM: Final = 2
 GROUPS_FROM: Final = 8

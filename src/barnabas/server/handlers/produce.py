@@ -18,26 +18,26 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.append import Appended, append_batch, check_batch_off_loop
-from barnabas.server.dispatch import read_large
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.limits import BULK_BYTES
-from barnabas.server.pending_produce import (
+from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.coordinators.verification import ProducedTransaction, is_transactional
+from barnabas.server.replicas.append import Appended, append_batch, check_batch_off_loop
+from barnabas.server.replicas.delayed_produce import (
     ACKS_ALL,
     ACKS_LEADER,
     ACKS_NONE,
     FLEXIBLE_FROM,
+    DelayedProduce,
     Outcome,
-    PendingProduce,
 )
-from barnabas.server.topics import INTERNAL_TOPICS
-from barnabas.server.verification import ProducedTransaction, is_transactional
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.requests.dispatch import read_large
+from barnabas.server.requests.limits import BULK_BYTES
 from barnabas.wire.errors import ErrorCode, ProtocolError
 from barnabas.wire.messages.produce_request import ProduceRequest
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Payload, Request
+    from barnabas.server.requests.request import Payload, Request
 
 IDS_FROM: Final = 13
 ADMIN_CLIENT_ID: Final = "__admin_client"
@@ -162,7 +162,7 @@ def _fast(
     if appended.error:
         outcome = Outcome(hosted.topic, hosted.topic_id, hosted.index, batch)
         outcome.settle(hosted, appended)
-        return _answer(broker, PendingProduce(broker, request, [outcome], acks), request, acks, 0)
+        return _answer(broker, DelayedProduce(broker, request, [outcome], acks), request, acks, 0)
     throttle_ms = 0
     if broker.quotas.active:
         throttle_ms = broker.quotas.produced(request, answered=acks != ACKS_NONE)
@@ -356,12 +356,12 @@ def _append_all(
 def _complete(
     broker: Broker, request: Request, message: ProduceRequest, outcomes: list[Outcome]
 ) -> Payload | None:
-    pending = PendingProduce(broker, request, outcomes, message.acks)
+    pending = DelayedProduce(broker, request, outcomes, message.acks)
     return _answer(broker, pending, request, message.acks, message.timeout_ms)
 
 
 def _answer(
-    broker: Broker, pending: PendingProduce, request: Request, acks: int, timeout_ms: int
+    broker: Broker, pending: DelayedProduce, request: Request, acks: int, timeout_ms: int
 ) -> Payload | None:
     """Now, later, or never: with acks=0 all that a client can be told of a failure is the end."""
     if acks == ACKS_NONE:
@@ -379,7 +379,7 @@ def _answer(
     return pending.answer()
 
 
-async def _answer_rested(broker: Broker, pending: PendingProduce, request: Request) -> None:
+async def _answer_rested(broker: Broker, pending: DelayedProduce, request: Request) -> None:
     """Others have waited while this was read for nothing: who sends such again and again waits, too."""
     address = request.connection.peer[0]
     broker.slices.charge(address, (request.size >> 10) * REFUSED_KIB_NS)

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.groups.classic.rebalance import refuse_sync
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.tickets import RequestTicket
+from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.sync_group_request import SyncGroupRequest
 from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 PROTOCOL_FROM: Final = 5
 
@@ -35,7 +35,7 @@ def handle(broker: Broker, request: Request, message: SyncGroupRequest) -> SyncG
         return refuse_sync(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
         return refuse_sync(ErrorCode.INVALID_GROUP_ID)
-    ticket = RequestTicket(request, refuse_sync)
+    ticket = RequestHandle(request, refuse_sync)
     broker.coordinators.groups.run(
         group_id, ticket, lambda shard, now: shard.sync_group(message, ticket, now)
     )

@@ -17,9 +17,9 @@ from barnabas.records.batch import NO_SEQUENCE
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.loading import client_error
-from barnabas.server.partition_parts import commit_in_parts, is_large, merged
-from barnabas.server.slices import taken
-from barnabas.server.verification import Producer, ask_coordinator, is_forged
+from barnabas.server.coordinators.verification import Producer, ask_coordinator, is_forged
+from barnabas.server.scheduling.chunked_partitions import commit_in_parts, is_large, merged
+from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequest,
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from barnabas.groups.shard import GroupShard
     from barnabas.partition.producer_entry import Verification
     from barnabas.server.broker import Broker
-    from barnabas.server.coordinators.tickets import FutureTicket
-    from barnabas.server.markers import Place
-    from barnabas.server.request import Request
+    from barnabas.server.coordinators.markers import Place
+    from barnabas.server.coordinators.response_handles import FutureHandle
+    from barnabas.server.requests.request import Request
 
 LOADING_FROM: Final = 2
 ABORTABLE_FROM: Final = 4
@@ -84,7 +84,7 @@ async def _commit(
     if is_large(message):
         return await _commit_in_parts(broker, request, message, place, guard)
 
-    def decide(shard: GroupShard, now: Now, ticket: FutureTicket) -> Effects:
+    def decide(shard: GroupShard, now: Now, ticket: FutureHandle) -> Effects:
         effects = shard.commit_in_transaction(message, ticket, now)
         effects.guard = guard
         return effects
@@ -112,10 +112,10 @@ async def _commit_in_parts(
     behind it would open another one that nobody ends.
     """
     begun: int | None = None
-    last: FutureTicket | None = None
+    last: FutureHandle | None = None
 
     def decide(
-        part: TxnOffsetCommitRequest, ticket: FutureTicket, shard: GroupShard, now: Now
+        part: TxnOffsetCommitRequest, ticket: FutureHandle, shard: GroupShard, now: Now
     ) -> Effects:
         nonlocal begun, last
         hosted = broker.partitions.opened(*place)

@@ -16,7 +16,7 @@ from barnabas.wire.messages.unregister_broker_response import UnregisterBrokerRe
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.request import Request
+    from barnabas.server.requests.request import Request
 
 
 async def handle(

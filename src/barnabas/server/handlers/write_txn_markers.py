@@ -12,8 +12,8 @@ from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, TypeAlias
 
 from barnabas.security.operations import Operation
-from barnabas.server.markers import Marker, write_markers
-from barnabas.server.wide import Wide, table
+from barnabas.server.coordinators.markers import Marker, write_markers
+from barnabas.server.scheduling.wide import Wide, table
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.write_txn_markers_request import (
     WritableTxnMarker,
@@ -28,8 +28,8 @@ from barnabas.wire.messages.write_txn_markers_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.markers import Place
-    from barnabas.server.request import Request
+    from barnabas.server.coordinators.markers import Place
+    from barnabas.server.requests.request import Request
 
 Errors: TypeAlias = MutableMapping["Place", ErrorCode]
 

@@ -4,6 +4,6 @@
 there is, `leaders` moves leaders between two addresses.
 """
 
-from barnabas.testing.faults.face import Faults
+from barnabas.testing.faults.api import Faults
 
 __all__ = ["Faults"]

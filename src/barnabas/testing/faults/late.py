@@ -6,10 +6,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from barnabas.server.request import Payload, Request
+from barnabas.server.requests.request import Payload, Request
 
 if TYPE_CHECKING:
-    from barnabas.server.dispatch import Entry
+    from barnabas.server.requests.dispatch import Entry
 
 Later = Callable[[Callable[[], None]], object]
 """Runs a function after a while."""

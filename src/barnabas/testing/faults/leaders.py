@@ -13,14 +13,14 @@ from barnabas.metadata.image import BrokerRegistration, MetadataImage, Topic
 from barnabas.metadata.image.partition import Partition
 from barnabas.metadata.record_types import PartitionChangeRecord
 from barnabas.server.broker import Broker, NodeAddress
-from barnabas.server.dispatch import build_table
-from barnabas.server.topics import INTERNAL_TOPICS
+from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.requests.dispatch import build_table
 from barnabas.testing.faults.views import View
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
-    from barnabas.server.connection import Connection
-    from barnabas.server.listener import ListenerContext
+    from barnabas.server.network.connection import Connection
+    from barnabas.server.network.listener import ListenerContext
     from barnabas.server.node import Node
 
 LISTENER: Final = "SECOND"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
-from barnabas.server.hosted_partition import HostedPartition
-from barnabas.server.partitions import Found, Partitions
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.replicas.partition_table import Found, Partitions
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:

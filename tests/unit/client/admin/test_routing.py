@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from barnabas.client.admin.api import Admin
 from barnabas.client.admin.calls import AdminConfig, Calls
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.face import Admin
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster

@@ -10,8 +10,8 @@ from typing import cast
 import pytest
 
 from barnabas.client.consumer.engine import Delivery, Engine
-from barnabas.client.consumer.hand import Hand
-from barnabas.client.consumer.leases import Lease
+from barnabas.client.consumer.record_reader import RecordReader
+from barnabas.client.consumer.subscription_state import AssignedPartition
 from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
@@ -32,8 +32,8 @@ class Desk:
         )
         self.engine.ready = _Ready()
         self.told: list[str] = []
-        self.hand = Hand(cast(Engine, self.engine), lambda call: cast(None, call()))
-        self.lease = Lease(("t", 0), nullcontext())
+        self.hand = RecordReader(cast(Engine, self.engine), lambda call: cast(None, call()))
+        self.lease = AssignedPartition(("t", 0), nullcontext())
         self.lease.move(0)
 
     def give(self, base: int, *values: bytes, visible: bool = True, damaged: bool = False) -> None:
@@ -106,7 +106,7 @@ def test_batches_of_two_leases_are_not_read_together(desk: Desk) -> None:
     use_arrays()
     first = desk.lease
     desk.give(0, *[b"v"] * 100)
-    desk.lease = Lease(("t", 1), nullcontext())
+    desk.lease = AssignedPartition(("t", 1), nullcontext())
     desk.lease.move(100)
     desk.give(100, *[b"v"] * 100)
     desk.offsets(500)
@@ -193,15 +193,15 @@ class Meanwhile:
 @pytest.mark.parametrize("how", ["one_by_one", "take"])
 @pytest.mark.parametrize(
     ("meanwhile", "position"),
-    [(Lease.close, 0), (Lease.rewind, 0), (lambda lease: lease.move(7), 7)],
+    [(AssignedPartition.close, 0), (AssignedPartition.rewind, 0), (lambda lease: lease.move(7), 7)],
     ids=["revoked", "paused", "sought"],
 )
 def test_what_goes_while_it_is_reached_for_stays_unhanded(
-    desk: Desk, meanwhile: Callable[[Lease], object], position: int, how: str
+    desk: Desk, meanwhile: Callable[[AssignedPartition], object], position: int, how: str
 ) -> None:
     """Else the event would be skipped when it is fetched again from where the core saw the position."""
     lock = Meanwhile()
-    desk.lease = lease = Lease(("t", 0), lock)
+    desk.lease = lease = AssignedPartition(("t", 0), lock)
     lease.move(0)
     desk.give(0, b"a")
     lock.act = lambda: meanwhile(lease)

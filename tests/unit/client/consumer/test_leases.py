@@ -8,21 +8,26 @@ from unittest.mock import Mock
 
 import pytest
 
-from barnabas.client.consumer.leases import CommitRefused, Lease, Leases, OffsetAndMetadata
-from barnabas.client.consumer.turnstile import Turnstile
+from barnabas.client.consumer.position_cursor import PositionCursor
+from barnabas.client.consumer.subscription_state import (
+    AssignedPartition,
+    CommitRefused,
+    OffsetAndMetadata,
+    SubscriptionState,
+)
 
 A, B = ("t", 0), ("t", 1)
 
 
-def begun(*positions: int) -> Leases:
+def begun(*positions: int) -> SubscriptionState:
     """Leases of A and B at these positions."""
-    leases = Leases()
+    leases = SubscriptionState()
     for lease, position in zip(leases.begin([A, B]), positions, strict=True):
         lease.move(position)
     return leases
 
 
-def give(lease: Lease, end: int) -> None:
+def give(lease: AssignedPartition, end: int) -> None:
     assert lease.give(lease.token, end)
 
 
@@ -72,7 +77,7 @@ def test_a_seek_back_is_committed() -> None:
 
 
 def test_a_partition_without_a_position_is_not_committed() -> None:
-    leases = Leases()
+    leases = SubscriptionState()
     leases.begin([A])
     assert leases.to_commit(processed_only=True) == {}
 
@@ -123,7 +128,7 @@ def test_a_partition_that_comes_back_is_another_lease() -> None:
 
 
 def test_no_commit_passes_what_a_thread_holds() -> None:
-    (lease,) = Leases().begin([("t", 0)])
+    (lease,) = SubscriptionState().begin([("t", 0)])
     lease.move(0)
     for holder, end in (("quick", 2), ("slow", 4), ("dying", 6), ("quick", 8)):
         lease.release(holder, done=True)
@@ -156,7 +161,7 @@ def test_ctrl_c_while_a_loop_is_ended_counts_nothing_as_handed_out(
     lease = begun(0, 0).held[A]
     next(lease.hand_out(lease.token, "abc", range(3), 3))
     with monkeypatch.context() as patched:
-        patched.setattr(Turnstile, "passed", Mock(side_effect=KeyboardInterrupt))
+        patched.setattr(PositionCursor, "passed", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             lease.finish()
     assert (lease.processed, lease.handed) == (0, 1)
@@ -164,7 +169,7 @@ def test_ctrl_c_while_a_loop_is_ended_counts_nothing_as_handed_out(
 
 def test_a_pause_from_another_thread_knows_exactly_what_has_passed() -> None:
     """Else an event would be skipped, or come twice, when the rest is fetched again."""
-    (lease,) = Leases(Lock()).begin([A])
+    (lease,) = SubscriptionState(Lock()).begin([A])
     lease.move(0)
     done = Event()
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from barnabas.client.consumer.records import Event
-from barnabas.client.processing.gaps import NOTHING, Gaps
-from barnabas.client.processing.lanes import Lanes, Limits, Order, Part, Work
+from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges
+from barnabas.client.processing.key_scheduler import KeyScheduler, Limits, Order, Part, Work
 
 NAME = ("t", 0)
 
@@ -26,11 +26,11 @@ class Desk:
         held: int = 1_000,
         held_bytes: int = 1 << 20,
     ) -> None:
-        self.lanes = Lanes(order, Limits(concurrency, in_flight, held, held_bytes))
+        self.lanes = KeyScheduler(order, Limits(concurrency, in_flight, held, held_bytes))
         self.at_work: dict[int, Work] = {}
 
     def begin(
-        self, keys: str, *, start: int = 0, partition: int = 0, known: Gaps = NOTHING
+        self, keys: str, *, start: int = 0, partition: int = 0, known: CompletedRanges = NOTHING
     ) -> Part:
         """A partition of ours, with a record for each letter; a dot is one without a key."""
         part = self.lanes.begin(("t", partition), start, known)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from barnabas.client.processing.gaps import BITS_SPAN, RUNS_FIT, Gaps, decode
-from barnabas.client.processing.lanes import COMMIT_MS
+from barnabas.client.processing.completed_ranges import BITS_SPAN, RUNS_FIT, CompletedRanges, decode
+from barnabas.client.processing.key_scheduler import COMMIT_MS
 from tests.unit.client.processing.desk import Desk, event
 
 # -- order --
@@ -190,7 +190,7 @@ def test_the_position_is_the_first_that_is_not_done() -> None:
     assert part.told() == (0, "")
     desk.finish(1, 2)
     position, text = part.told()
-    assert (position, decode(position, text)) == (0, Gaps(3, (0,)))
+    assert (position, decode(position, text)) == (0, CompletedRanges(3, (0,)))
     desk.finish(0)
     assert part.told() == (3, "")
     desk.finish(3)
@@ -219,19 +219,19 @@ def test_offsets_without_a_record_do_not_hold_a_commit_up() -> None:
 
 def test_what_an_earlier_owner_has_done_is_left_out() -> None:
     desk = Desk("none")
-    part = desk.begin("......", start=10, known=Gaps(14, (10, 12)))
+    part = desk.begin("......", start=10, known=CompletedRanges(14, (10, 12)))
     assert desk.start() == [10, 12, 14, 15]
     desk.finish(14)
     position, text = part.told()
-    assert (position, decode(position, text)) == (10, Gaps(15, (10, 12)))
+    assert (position, decode(position, text)) == (10, CompletedRanges(15, (10, 12)))
 
 
 def test_what_an_earlier_owner_has_done_is_told_on_before_it_is_read() -> None:
     desk = Desk("none")
-    part = desk.begin(".", start=10, known=Gaps(15, (10, 12)))
+    part = desk.begin(".", start=10, known=CompletedRanges(15, (10, 12)))
     desk.start()
     position, text = part.told()
-    assert (position, decode(position, text)) == (10, Gaps(15, (10, 12)))
+    assert (position, decode(position, text)) == (10, CompletedRanges(15, (10, 12)))
     desk.finish(10)
     position, text = part.told()
     assert position == 11
@@ -279,7 +279,7 @@ def test_a_record_that_failed_waits_for_its_time_and_only_its_key_with_it() -> N
     assert desk.lanes.next_due() == 500
     assert desk.start(499) == []
     position, text = part.told()
-    assert (position, decode(position, text)) == (0, Gaps(3, (0, 1)))
+    assert (position, decode(position, text)) == (0, CompletedRanges(3, (0, 1)))
     assert desk.start(500) == [0]
     assert desk.at_work[0].attempts == 2
     desk.finish(0)
@@ -317,7 +317,7 @@ def test_of_a_partition_that_is_revoked_nothing_more_begins() -> None:
     assert desk.start() == []
     assert part.running == 0
     position, text = part.told()
-    assert (position, decode(position, text)) == (1, Gaps(3, (1,)))
+    assert (position, decode(position, text)) == (1, CompletedRanges(3, (1,)))
     assert desk.lanes.room() == 1_000
 
 

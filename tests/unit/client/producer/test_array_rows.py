@@ -21,10 +21,10 @@ from barnabas.client.producer.array_rows import ARRAY_RECORDS, LONG_VALUE, Array
 from barnabas.client.producer.batches import NOBODY, Batch
 from barnabas.client.producer.columns import MANY, as_arrays, cut, lists_as_arrays
 from barnabas.client.producer.core import ProducerCore
-from barnabas.client.producer.given import checked_headers, header_column
 from barnabas.client.producer.hashes import murmur2
 from barnabas.client.producer.rows import checked, checked_lists
 from barnabas.client.producer.sender import Sender
+from barnabas.client.producer.validation import checked_headers, header_column
 from barnabas.records.array_builder import Strings
 from barnabas.records.compression import Codec
 from barnabas.records.record import Headers, read_records

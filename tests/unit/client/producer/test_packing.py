@@ -7,7 +7,7 @@ from typing import Any
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.batches import Batch, BatchState
-from barnabas.client.producer.packing import PACKED_BYTES, Packing
+from barnabas.client.producer.compression import PACKED_BYTES, BackgroundCompression
 from barnabas.records.compression import Codec, decompress
 from tests.unit.client.producer.test_core import Rig
 
@@ -23,7 +23,7 @@ class Desk:
         self.ended = 0
         self.threads = True
         config = ProducerConfig(compression=Codec.LZ4)
-        self.packing = Packing(self, self, config, self._end)  # type: ignore[arg-type]
+        self.packing = BackgroundCompression(self, self, config, self._end)  # type: ignore[arg-type]
 
     def submit(self, job: Callable[[], bytes], done: Callable[[Any, Any], None]) -> None:
         """`ports.Executor.submit`."""

@@ -10,7 +10,7 @@ import pytest
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.errors import ClientError, DeliveryFailed, RecordTooLarge
-from barnabas.client.producer import packing
+from barnabas.client.producer import compression
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.sender import Sender
@@ -104,7 +104,7 @@ def test_many_are_neither_lost_nor_doubled_whatever_the_connection_does(
         return pack(batch, codec, level)
 
     monkeypatch.setattr(Batch, "pack", noted)
-    monkeypatch.setattr(packing, "PACKED_BYTES", 0)
+    monkeypatch.setattr(compression, "PACKED_BYTES", 0)
     chance = Random(f"{seed}/many/{number}")
 
     def prepare(node: FakeNode) -> None:

@@ -11,8 +11,8 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import ClientError, RecordTooLarge
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.hashes import murmur2
+from barnabas.client.producer.key_hashing import PILE_RECORDS
 from barnabas.client.producer.sender import Sender
-from barnabas.client.producer.sorting import PILE_RECORDS
 from tests.unit.client.fake_node import FakeNode
 from tests.unit.client.test_faces import play
 

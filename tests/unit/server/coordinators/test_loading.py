@@ -12,9 +12,11 @@ from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.records.batch import HEADER_SIZE, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.control import EndMarker, build_marker
-from barnabas.server.append import append_own
 from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, Doors, load_shard
-from barnabas.server.coordinators.turns import (
+from barnabas.server.replicas.append import append_own
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.scheduling.turns import (
     AWAY_NS,
     BACK_NS,
     BESIDE_OTHERS_NS,
@@ -23,8 +25,6 @@ from barnabas.server.coordinators.turns import (
     Turn,
     Turns,
 )
-from barnabas.server.foreground import Foreground
-from barnabas.server.hosted_partition import HostedPartition
 from tests.unit.server.coordinators.test_runtime import Desk, Numbers, Paper, at_desk
 
 MANY = 9_000

@@ -11,7 +11,7 @@ import pytest
 from barnabas.coordinator.effects import Effects
 from barnabas.groups.records.offset_commit_value import OffsetCommitValue
 from barnabas.groups.shard import GroupShard
-from barnabas.server.coordinators import repeats
+from barnabas.server.coordinators import fast_path
 from barnabas.server.coordinators.loading import client_error
 from barnabas.wire import codec
 from barnabas.wire.errors import ErrorCode
@@ -183,11 +183,11 @@ def test_heartbeats_with_unknown_tags_leave_nothing_behind(at_desk: AtDesk) -> N
 
 
 def test_of_long_names_nothing_is_remembered() -> None:
-    known = repeats.KnownRequests()
+    known = fast_path.KnownRequests()
     table = known.table()
-    for size in (repeats.KEY_BYTES_MAX, repeats.KEY_BYTES_MAX + 1):
+    for size in (fast_path.KEY_BYTES_MAX, fast_path.KEY_BYTES_MAX + 1):
         known.remember(table, bytes(size), None)
-    assert [len(key) for key in table] == [repeats.KEY_BYTES_MAX]
+    assert [len(key) for key in table] == [fast_path.KEY_BYTES_MAX]
 
 
 async def known(desk: Desk) -> None:
@@ -416,7 +416,7 @@ def test_a_compressed_topic_takes_the_long_way(at_desk: AtDesk) -> None:
 
 
 def test_what_is_remembered_is_bounded(at_desk: AtDesk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(repeats, "KNOWN_MAX", 3)
+    monkeypatch.setattr(fast_path, "KNOWN_MAX", 3)
 
     async def scenario(desk: Desk) -> None:
         await desk.join()

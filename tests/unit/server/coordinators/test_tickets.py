@@ -8,7 +8,7 @@ import weakref
 
 import pytest
 
-from barnabas.server.coordinators.tickets import FutureTicket
+from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 
@@ -16,7 +16,7 @@ def test_a_failure_leaves_no_cycle() -> None:
     """Requests ask 90,000 times while the garbage collector rests."""
 
     async def ask() -> weakref.ref[KafkaError]:
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         asyncio.get_running_loop().call_soon(ticket.fail, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         try:  # `pytest.raises` would keep the failure
             await ticket.response()
@@ -34,7 +34,7 @@ def test_a_failure_leaves_no_cycle() -> None:
 
 def test_who_is_late_changes_nothing() -> None:
     async def ask() -> None:
-        ticket = FutureTicket()
+        ticket = FutureHandle()
         ticket.fail(ErrorCode.NOT_COORDINATOR)
         ticket.fail(ErrorCode.NONE)
         with pytest.raises(KafkaError) as failure:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
-from barnabas.server.coordinators.turns import Turns
-from barnabas.server.foreground import Foreground
+from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.scheduling.turns import Turns
 
 EVENT = 4
 """Turns of the loop that an event goes through."""

@@ -8,7 +8,7 @@ from typing import TypeAlias
 from barnabas.groups.consumer.assignors.heterogeneous import assign_heterogeneous
 from barnabas.groups.consumer.assignors.spec import Assignment, GroupSpec
 from barnabas.groups.consumer.member import Partitions
-from barnabas.groups.consumer.targets import Targets
+from barnabas.groups.consumer.target_assignment import Targets
 
 _Parts: TypeAlias = dict[bytes, tuple[int, ...]]
 

@@ -1,0 +1,61 @@
+"""Which thread has events of which partitions in its hands: no commit passes them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from barnabas.client.consumer.subscription_state import AssignedPartition, CommitRefused
+from barnabas.host.background import Thread, current_thread
+
+_log = logging.getLogger("barnabas.client")
+
+
+class CommitHolds:
+    """The threads that share a blocking consumer. A method that names none speaks for its caller.
+
+    `moved` tells the core that something is out of a thread's hands; `commits`: there is a group.
+    """
+
+    def __init__(self, moved: Callable[[], None], *, commits: bool) -> None:
+        self._moved = moved
+        self._commits = commits
+        self._held: dict[Thread, set[AssignedPartition]] = {}
+
+    def hold(self, lease: AssignedPartition) -> None:
+        """It is about to be given the next events of `lease`."""
+        thread = current_thread()
+        self._held.setdefault(thread, set()).add(lease)
+        lease.hold(thread)
+
+    def release(self) -> None:
+        """It is done with all that it was given. Threads that have ended are forgotten, but not
+        what they had: whether they came to its end, nobody knows."""
+        self._release(current_thread(), done=True)
+        for thread in list(self._held):
+            if not thread.is_alive():
+                self._release(thread, done=False)
+
+    def _release(self, thread: Thread, *, done: bool) -> None:
+        for lease in self._held.pop(thread, ()):
+            if not done and lease.abandoned is None:
+                self.tell_of_end(thread, lease)
+            lease.release(thread, done=done)
+            if lease.token is None:
+                self._moved()
+
+    def tell_of_end(self, thread: Thread, lease: AssignedPartition) -> None:
+        """Say why commits of a partition stand still, where there are any."""
+        if self._commits and lease.token is not None:
+            _log.warning(
+                "Thread %s has ended with events of %s-%d in its hands: commits stay in front"
+                " of them. A thread that is done calls commit() before it ends.",
+                thread.name,
+                *lease.name,
+            )
+
+    def check_owned(self) -> None:
+        """Raises `CommitRefused` when something in its hands is somebody else's by now."""
+        lost = {lease.name for lease in self._held.get(current_thread(), ()) if lease.gone}
+        if lost:
+            raise CommitRefused(lost)

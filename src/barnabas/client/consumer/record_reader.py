@@ -1,0 +1,194 @@
+"""What the application has in its hands, and the next things for them.
+
+All methods run in the application's thread, one caller at a time. They never wait; faces do that.
+An event counts as processed when the application asks for the next one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, TypeAlias
+
+from barnabas.client.consumer.engine import Engine
+from barnabas.client.consumer.records import Batch, Event
+from barnabas.client.consumer.subscription_state import AssignedPartition, CommitRefused
+from barnabas.client.consumer.unpacking import Runs
+from barnabas.client.fetching.core import FetchedBatch
+
+Decode: TypeAlias = Callable[[Event], Event[Any, Any]]
+
+
+class Piece:
+    """A decoded batch under a lease; the lease says how much of it was handed out."""
+
+    __slots__ = ("batch", "end", "lease", "token")
+
+    def __init__(self, lease: AssignedPartition, token: object, batch: Batch, end: int) -> None:
+        self.lease = lease
+        self.token = token
+        self.batch = batch
+        self.end = end
+        """Behind the whole batch, also where its last offsets are compacted away."""
+
+
+class RecordReader:
+    """Takes batches from the core. `soon` calls something on the core's loop; `decode` makes events
+    with objects of those with bytes, or raises: then that one is not handed out."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        soon: Callable[[Callable[[], object]], None],
+        decode: Decode | None = None,
+    ) -> None:
+        self._engine = engine
+        self._soon = soon
+        self._decode = decode
+        self._runs = Runs(engine.config.max_inflated_batch_bytes)
+        self._share = engine.config.prefetch_bytes // 4
+        self._told_bytes = 0
+        self._piece: Piece | None = None
+        self._touched: list[AssignedPartition] = []
+        self.before_giving: Callable[[AssignedPartition], None] | None = None
+        """For a face that has to know who gets what; `one_by_one` does not tell."""
+
+    def finish(self) -> None:
+        """The application is done with all that it was given."""
+        for lease in self._touched:
+            lease.finish()  # also after a pause or a seek, which take the token
+            if lease.token is None:
+                self._soon(self._engine.moved)
+        self._touched.clear()
+
+    def give_back(self) -> AssignedPartition | None:
+        """The event that `one_by_one` gave last is not processed; its lease, if that can't hand it out
+        again. See `AssignedPartition.give_back`."""
+        piece = self._piece
+        return None if piece is None or piece.lease.give_back(piece.token) else piece.lease
+
+    def check_owned(self) -> None:
+        """Raises `CommitRefused` when something that was handed out is somebody else's by now."""
+        lost = {lease.name for lease in self._touched if lease.gone}
+        if lost:
+            raise CommitRefused(lost)
+
+    def idle(self) -> None:
+        """Nothing is ready: what was passed over is processed, and the core may go on."""
+        self.finish()
+        self._soon(self._engine.fill)
+
+    def _give(self, lease: AssignedPartition, token: object, end: int) -> bool:
+        """Hand out up to `end`; False when the lease is over."""
+        if self.before_giving is not None:
+            self.before_giving(lease)
+        if not lease.give(token, end):
+            return False
+        self._touched.append(lease)
+        return True
+
+    def _next(self) -> Piece | None:
+        """What is handed out next, None when nothing is ready. Raises `ClientError`."""
+        piece = self._piece
+        if piece is not None:
+            if piece.lease.token is piece.token and piece.lease.handed < piece.end:
+                return piece
+            self._piece = None
+        ready = self._engine.ready
+        while ready:
+            lease, token, batch = ready[0]
+            end = batch.header.next_offset
+            if lease.token is not token:
+                self._pop()
+            elif not batch.visible:
+                self._pop()
+                self._give(lease, token, end)
+            else:
+                made, count = self._runs.decoded(batch, self._following(token))
+                end = ready[count - 1].batch.header.next_offset
+                for _ in range(count):
+                    self._pop()
+                lease.leader_epoch = batch.header.leader_epoch
+                if len(made):
+                    self._piece = Piece(lease, token, made, end)
+                    return self._piece
+                self._give(lease, token, end)
+        return None
+
+    def _following(self, token: object) -> Iterator[FetchedBatch]:
+        """What is ready behind the next batch, under the same token. By index: the core appends."""
+        ready = self._engine.ready
+        for index in range(1, len(ready)):
+            if ready[index].token is not token:
+                return
+            yield ready[index].batch
+
+    def _pop(self) -> None:
+        engine = self._engine
+        engine.taken_bytes += engine.ready.popleft().batch.header.size
+        if engine.taken_bytes - self._told_bytes >= self._share:
+            self._told_bytes = engine.taken_bytes
+            self._soon(engine.fill)
+
+    def take_batch(self, limit: int | None = None) -> Batch | None:
+        """At most `limit` records of one partition; None when nothing is ready.
+
+        Raises `ClientError` for damaged data, each time until the partition is sought or gone.
+        """
+        while (piece := self._next()) is not None:
+            lease, batch = piece.lease, piece.batch
+            start = batch.index(lease.handed)
+            part = batch.cut(start, None if limit is None else start + limit)
+            whole = limit is None or start + limit >= len(batch)
+            if self._give(lease, piece.token, piece.end if whole else part.next_offset):
+                return part
+        return None
+
+    def take(self, limit: int) -> list[Event[Any, Any]]:
+        """At most `limit` events. Raises `ClientError` when damaged data comes first, and what
+        `decode` raises for the first."""
+        events: list[Event[Any, Any]] = []
+        while len(events) < limit:
+            try:
+                part = self.take_batch(limit - len(events))
+                if part is None:
+                    break
+                if self._decode is None:
+                    events += part.events()
+                else:
+                    self._decoded(part, self._decode, events)
+            except Exception:
+                if events:
+                    break  # the next call raises it
+                raise
+        return events
+
+    def _decoded(self, part: Batch, decode: Decode, into: list[Event[Any, Any]]) -> None:
+        """Decode what was taken just now; what follows an error is taken back."""
+        for event in part.events():
+            try:
+                into.append(decode(event))
+            except Exception:
+                assert self._piece is not None
+                self._piece.lease.take_back(self._piece.token, event.offset)
+                raise
+
+    def has_next(self) -> bool:
+        """Whether something is ready. Raises `ClientError` for damaged data."""
+        return self._next() is not None
+
+    def one_by_one(self) -> Iterator[Event[Any, Any]]:
+        """The events of the next batch. Asking for the next says that one is processed.
+
+        The iterator may be dropped: another one goes on behind the last event that it gave.
+        `finish` has to follow.
+        """
+        piece = self._next()
+        if piece is None:
+            return iter(())
+        lease, token, batch = piece.lease, piece.token, piece.batch
+        rest = batch.cut(batch.index(lease.handed))
+        self._touched.append(lease)
+        events: Iterator[Event[Any, Any]] = rest.each()
+        if self._decode is not None:
+            events = map(self._decode, events)
+        return lease.hand_out(token, events, rest.offsets, piece.end)

@@ -1,0 +1,329 @@
+"""What a consumer may work on, how far it has come, and what it may commit.
+
+A lease is one partition for as long as it is this consumer's. The core's thread gives and takes
+leases, and moves them; application threads move `handed` and `processed`. Both do so through methods
+that look at `token` and change the position in one step, under a lock of the consumer's. Events
+that go one by one pass a `PositionCursor` instead, which each of these methods shuts first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from typing import NamedTuple, TypeAlias, TypeVar
+
+from barnabas.client.consumer.position_cursor import PositionCursor
+from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+T = TypeVar("T")
+Exclusive: TypeAlias = AbstractContextManager[object]
+UNKNOWN = -1
+"""No position yet."""
+
+
+class CommitRefused(KafkaError):
+    """A commit for partitions that are no longer this consumer's: somebody else continues there, at
+    the last offset that was committed in time."""
+
+    def __init__(self, partitions: Iterable[TopicPartition]) -> None:
+        self.partitions = tuple(sorted(partitions))
+        names = ", ".join(f"{topic}-{number}" for topic, number in self.partitions)
+        super().__init__(ErrorCode.ILLEGAL_GENERATION, f"no longer assigned: {names}")
+
+
+class OffsetAndMetadata(NamedTuple):
+    """A position to commit, or one that was committed."""
+
+    offset: int
+    metadata: str = ""
+    leader_epoch: int = -1
+
+
+class AssignedPartition:
+    """One partition. Offsets are those of the next record."""
+
+    __slots__ = (
+        "_handed",
+        "_holds",
+        "_lock",
+        "_processed",
+        "_turnstile",
+        "abandoned",
+        "committed",
+        "gone",
+        "leader_epoch",
+        "name",
+        "paused",
+        "progress",
+        "saved",
+        "token",
+    )
+
+    def __init__(self, name: TopicPartition, lock: Exclusive) -> None:
+        self._lock = lock
+        self.name = name
+        self.token: object | None = object()
+        """What was fetched under another token is not handed out; None: nothing is any more."""
+        self.gone = False
+        """Commits are refused."""
+        self._handed = self._processed = UNKNOWN
+        self._turnstile: PositionCursor | None = None
+        """While events are handed out one by one: it knows better than these two."""
+        self._holds: dict[object, int] = {}
+        """Where threads share a consumer: the first offset in the hands of each."""
+        self.abandoned: int | None = None
+        """The first offset that was in the hands of a thread when it ended."""
+        self.progress: OffsetAndMetadata | None = None
+        """What to commit, where records are worked on side by side (`processing`)."""
+        self.committed = UNKNOWN
+        self.saved: OffsetAndMetadata | None = None
+        """The last commit, as a whole."""
+        self.leader_epoch = NO_EPOCH
+        self.paused = False
+
+    @property
+    def handed(self) -> int:
+        """Behind what the application was given."""
+        self._look()
+        return self._handed
+
+    @property
+    def processed(self) -> int:
+        """Behind what it is done with."""
+        self._look()
+        return self._processed
+
+    @property
+    def busy(self) -> bool:
+        """Whether the application has something of it in its hands."""
+        self._look()
+        return self._handed != self._processed or bool(self._holds)
+
+    def _look(self) -> None:
+        if self._turnstile is not None:
+            with self._lock:
+                self._follow()
+
+    def _shut(self) -> None:
+        """Under the lock, before any change: no more events are handed out one by one."""
+        if self._turnstile is not None:
+            self._turnstile.shut()
+            self._follow()
+            self._turnstile = None
+
+    def _follow(self) -> None:
+        turnstile = self._turnstile
+        if turnstile is not None and (passed := turnstile.passed()):
+            self._processed, self._handed = turnstile.behind(passed - 1), turnstile.behind(passed)
+
+    # -- the core --
+
+    def move(self, offset: int) -> None:
+        """Go on from `offset`; what was fetched before is forgotten."""
+        with self._lock:
+            self._shut()
+            self.token = object()
+            self.progress = self.saved = None
+            self._handed = self._processed = offset
+            if self.abandoned is not None and offset <= self.abandoned:
+                self.abandoned = None  # it comes again
+            self.committed = UNKNOWN
+            self.leader_epoch = NO_EPOCH
+
+    def rewind(self) -> int:
+        """Hand out nothing more of what was fetched; from where to fetch it again."""
+        with self._lock:
+            self._shut()
+            self.token = object()
+            return self._handed
+
+    def close(self) -> None:
+        """Hand out nothing any more."""
+        with self._lock:
+            self._shut()
+            self.token = None
+
+    # -- the application --
+
+    def give(self, token: object, end: int) -> bool:
+        """The application gets what was fetched under `token`, up to `end`. False, and nothing changes,
+        when it was sought, paused or revoked meanwhile."""
+        with self._lock:
+            self._shut()
+            if self.token is not token:
+                return False
+            self._handed = end
+            return True
+
+    def hand_out(
+        self, token: object, events: Iterable[T], offsets: Sequence[int], end: int
+    ) -> Iterator[T]:
+        """`give` for one event after the other; `end` is behind the last of their `offsets`. To ask for
+        the next says that one is processed; of the last that comes, `finish` says it. Any other change
+        of the lease ends the iterator."""
+        with self._lock:
+            if self.token is not token:
+                return iter(())
+            self._shut()
+            turnstile = self._turnstile = PositionCursor(self._handed, offsets, end)
+        return turnstile.admit(events)
+
+    def take_back(self, token: object, offset: int) -> None:
+        """What it got from `offset` on could not be given to it."""
+        with self._lock:
+            self._shut()
+            if self.token is token:
+                self._handed = offset
+
+    def finish(self) -> None:
+        """The application is done with all that it got."""
+        with self._lock:
+            self._shut()
+            self._processed = self._handed
+
+    def drop(self) -> None:
+        """It gives back what it has not processed."""
+        with self._lock:
+            self._shut()
+            self._handed = self._processed
+
+    def give_back(self, token: object) -> bool:
+        """What it has not processed is handed out again. Where what was fetched under `token` is gone,
+        after a pause, it can't be: then no commit passes it, and this says False."""
+        with self._lock:
+            self._shut()
+            if self.token is token:
+                self._handed = self._processed
+            elif self._handed != self._processed:
+                self._abandon(self._processed)
+                return False
+            return True
+
+    def _abandon(self, first: int) -> None:
+        self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
+
+    def publish(self, reached: int, progress: OffsetAndMetadata) -> None:
+        """So far have records that are worked on side by side come, unless it was sought behind
+        `reached`."""
+        with self._lock:
+            self._shut()
+            if self._handed == reached:
+                self.progress, self._processed = progress, progress.offset
+
+    def hold(self, holder: object) -> None:
+        """No commit passes what is handed out next until `holder` releases it; nor after a seek."""
+        with self._lock:
+            self._shut()
+            self._holds[holder] = min(self._handed, self._holds.get(holder, self._handed))
+
+    def release(self, holder: object, *, done: bool) -> None:
+        """`holder` has nothing any more. What it is not `done` with, no commit ever passes."""
+        with self._lock:
+            first = self._holds.pop(holder, None)
+            if not done and first is not None:
+                self._abandon(first)
+
+    # -- commits --
+
+    def to_commit(self, *, processed_only: bool) -> OffsetAndMetadata | None:
+        """What is new since the last commit."""
+        with self._lock:
+            self._follow()
+            offset, progress = self._processed if processed_only else self._handed, self.progress
+            held = [each for each in (*self._holds.values(), self.abandoned) if each is not None]
+        if held:
+            offset, progress = min(offset, *held), None
+        if progress is not None and progress.offset >= offset:
+            stale = progress == self.saved or progress.offset < self.committed
+            return None if stale else progress
+        if offset > self.committed:
+            return OffsetAndMetadata(offset, "", self.leader_epoch)
+        return None
+
+
+class SubscriptionState:
+    """All partitions of one consumer. `lock`: where two threads use them."""
+
+    def __init__(self, lock: Exclusive | None = None) -> None:
+        self._lock = nullcontext() if lock is None else lock
+        self.held: dict[TopicPartition, AssignedPartition] = {}
+        """Handed out from, or paused."""
+        self.closing: dict[TopicPartition, AssignedPartition] = {}
+        """Nothing more is handed out; what is in hand may still be committed."""
+        self._late: dict[TopicPartition, AssignedPartition] = {}
+        """Gone with something in the application's hands, which it was not told of yet."""
+
+    def begin(self, names: Iterable[TopicPartition]) -> list[AssignedPartition]:
+        """New leases."""
+        made = [AssignedPartition(name, self._lock) for name in sorted(names)]
+        self.held.update({lease.name: lease for lease in made})
+        return made
+
+    def close(self, names: Iterable[TopicPartition]) -> list[AssignedPartition]:
+        """Hand out nothing more of these partitions."""
+        found = []
+        for name in sorted(names):
+            lease = self.held.pop(name, None)
+            if lease is not None:
+                lease.close()
+                self.closing[name] = lease
+                found.append(lease)
+        return found
+
+    def end(self, names: Iterable[TopicPartition]) -> None:
+        """These partitions are gone: commits for them are refused."""
+        for name in sorted(names):
+            lease = self.held.pop(name, None) or self.closing.pop(name, None)
+            if lease is None:
+                continue
+            lease.close()
+            lease.gone = True
+            if lease.busy:
+                self._late[name] = lease
+
+    def find(self, name: TopicPartition) -> AssignedPartition | None:
+        """The lease of a partition for which commits are accepted."""
+        return self.held.get(name) or self.closing.get(name)
+
+    def past(self, lost: Mapping[TopicPartition, Lost]) -> dict[TopicPartition, Lost]:
+        """Those of these positions up to which everything is processed: they may change now."""
+        held = self.held
+        return {
+            name: at
+            for name, at in lost.items()
+            if name in held and held[name].processed >= at.position
+        }
+
+    def to_commit(self, *, processed_only: bool) -> dict[TopicPartition, OffsetAndMetadata]:
+        """What is new since the last commit. `processed_only`: without what is in the
+        application's hands."""
+        found = {}
+        for lease in [*self.held.values(), *self.closing.values()]:
+            wanted = lease.to_commit(processed_only=processed_only)
+            if wanted is not None:
+                found[lease.name] = wanted
+        return found
+
+    def checked(
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata]
+    ) -> Mapping[TopicPartition, OffsetAndMetadata]:
+        """`offsets`, if all of them may be committed. Raises `CommitRefused`."""
+        missing = [name for name in offsets if self.find(name) is None]
+        if missing:
+            raise CommitRefused(missing)
+        return offsets
+
+    def refuse_late(self) -> None:
+        """Raise `CommitRefused`, once, for what was in the application's hands when it went."""
+        late, self._late = self._late, {}
+        if late:
+            raise CommitRefused(late)
+
+    def committed(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+        """The coordinator has these."""
+        for name, position in offsets.items():
+            lease = self.find(name)
+            if lease is not None:
+                lease.committed = position.offset
+                lease.saved = position

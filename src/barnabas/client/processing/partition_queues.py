@@ -1,0 +1,108 @@
+"""What was fetched, in a queue for each partition, so that a full one does not hold up the others.
+
+Runs in the application's thread, instead of the consumer's `RecordReader`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Container, Iterator
+from typing import NamedTuple
+
+from barnabas.client.consumer.engine import Delivery, Engine
+from barnabas.client.consumer.records import Batch, Event, nothing
+from barnabas.client.consumer.subscription_state import AssignedPartition
+from barnabas.client.consumer.unpacking import decoded
+from barnabas.client.fetching.core import TopicPartition
+
+
+class Taken(NamedTuple):
+    """Records that are in the application's hands now."""
+
+    lease: AssignedPartition
+    start: int
+    """The position before them."""
+    events: list[Event]
+    reached: int
+    """The position behind them."""
+
+
+class _Open(NamedTuple):
+    lease: AssignedPartition
+    token: object
+    batch: Batch
+    end: int
+
+
+class PartitionQueues:
+    """The queues of all partitions."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._limit = engine.config.max_inflated_batch_bytes
+        self._queues: dict[TopicPartition, deque[Delivery]] = {}
+        self._open: dict[TopicPartition, _Open] = {}
+        self._told_bytes = 0
+        self._nbytes: dict[TopicPartition, int] = {}
+
+    def sort(self) -> bool:
+        """Take over what has been fetched. True when the fetcher should hear of the room made."""
+        engine = self._engine
+        while engine.ready:
+            delivery = engine.ready.popleft()
+            name, size = delivery.lease.name, delivery.batch.header.size
+            engine.taken_bytes += size
+            self._nbytes[name] = self._nbytes.get(name, 0) + size
+            self._queues.setdefault(name, deque()).append(delivery)
+        if engine.taken_bytes == self._told_bytes:
+            return False
+        self._told_bytes = engine.taken_bytes
+        return True
+
+    def nbytes_waiting(self, held: Container[TopicPartition]) -> int:
+        """Bytes that wait, as they were fetched; without those of partitions that are held up."""
+        return sum(n for name, n in self._nbytes.items() if name not in held)
+
+    def names(self) -> list[TopicPartition]:
+        """Partitions of which something waits."""
+        return list({**self._queues, **self._open})
+
+    def take(self, name: TopicPartition, limit: int) -> Iterator[Taken]:
+        """Up to `limit` records of a partition. Raises `ClientError` for damaged data, each time."""
+        while limit > 0:
+            piece = self._open.pop(name, None) or self._next(name)
+            if piece is None:
+                return
+            lease, token, batch, end = piece
+            start = lease.handed
+            first = batch.index(start)
+            part = batch.cut(first, first + limit)
+            whole = first + limit >= len(batch)
+            reached = end if whole else part.next_offset
+            if not lease.give(token, reached):
+                continue
+            if not whole:
+                self._open[name] = piece
+            limit -= len(part)
+            yield Taken(lease, start, part.events() if len(part) else [], reached)
+
+    def _next(self, name: TopicPartition) -> _Open | None:
+        queue = self._queues.get(name)
+        while queue:
+            lease, token, fetched = queue[0]
+            if lease.token is not token:
+                self._drop(name, queue)
+                continue
+            if fetched.visible:
+                batch = decoded(fetched, self._limit)
+                lease.leader_epoch = fetched.header.leader_epoch
+            else:
+                batch = nothing(*name)
+            self._drop(name, queue)
+            return _Open(lease, token, batch, fetched.header.next_offset)
+        self._queues.pop(name, None)
+        self._nbytes.pop(name, None)
+        return None
+
+    def _drop(self, name: TopicPartition, queue: deque[Delivery]) -> None:
+        self._nbytes[name] -= queue.popleft().batch.header.size

@@ -1,0 +1,52 @@
+"""Full batches of some size are compressed beside the event loop, which takes more records meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from barnabas.client.config import ProducerConfig
+from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.ports import Clock, Executor
+
+PACKED_BYTES: Final = 32 * 1024
+"""Less is compressed in less time than another thread takes to begin."""
+
+
+class BackgroundCompression:
+    """`ended` is called once for all that ended since the last turn of the loop."""
+
+    def __init__(
+        self, executor: Executor, clock: Clock, config: ProducerConfig, ended: Callable[[], None]
+    ) -> None:
+        self._executor = executor
+        self._clock = clock
+        self._config = config
+        self._ended = ended
+        self._telling = False
+
+    def begin(self, closed: list[Batch]) -> None:
+        """These batches take no more records. Where no thread can be had they stay as they are."""
+        codec, level = self._config.compression, self._config.compression_level
+        for batch in closed:
+            if (
+                batch.size >= PACKED_BYTES
+                and batch.state is BatchState.READY
+                and batch.data is None
+            ):
+                work = batch.pack(codec, level)
+                try:
+                    self._executor.submit(work, partial(self._done, batch))
+                except RuntimeError:
+                    batch.pack_ended(None)
+
+    def _done(self, batch: Batch, packed: bytes | None, _error: BaseException | None) -> None:
+        batch.pack_ended(packed)
+        if not self._telling:
+            self._telling = True
+            self._clock.call_later(0, self._tell)
+
+    def _tell(self) -> None:
+        self._telling = False
+        self._ended()

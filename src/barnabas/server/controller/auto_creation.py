@@ -1,0 +1,144 @@
+"""Topics that are made because a client asked for them (`auto.create.topics.enable`), or for a
+coordinator. Kafka sends that client away meanwhile; `barnabas.auto.create.wait.ms` lets it wait."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+
+from barnabas.config.own import AUTO_CREATE_WAIT_MS
+from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
+from barnabas.server.controller.topic_creation import create
+from barnabas.server.coordinators.internal_topics import ensure_topic
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from barnabas.ports import Clock
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.quotas import Mutations
+    from barnabas.server.requests.request import Request
+
+log = logging.getLogger("barnabas.server")
+
+#: Topics that are being made, for all clients together: who does not wait can outrun the controller.
+UNDER_WAY_MAX: Final = MAX_RECORDS_PER_USER_OPERATION
+
+#: Lines about topics that can't be made, in so long a time; the next one counts what had none.
+LINES: Final = 10
+LINES_MS: Final = 10_000
+
+_THERE: Final = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+
+
+class Refusals:
+    """Tells the log of topics that can't be made. Clients choose their names, and ask for them again
+    and again: each request has one line at most, and all together have few."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._since_ms = clock.monotonic_ms()
+        self._lines = LINES
+        self._unsaid = 0
+
+    def tell(self, count: int, name: str, reason: str | None) -> None:
+        """One request asked for so many; `name` is the first of them."""
+        now_ms = self._clock.monotonic_ms()
+        if now_ms - self._since_ms >= LINES_MS:
+            self._since_ms, self._lines = now_ms, LINES
+            if self._unsaid:
+                log.warning("topics that can't be created and have no line: %d", self._unsaid)
+                self._unsaid = 0
+        if not self._lines:
+            self._unsaid += count
+            return
+        self._lines -= 1
+        others = f" and {count - 1} more" if count > 1 else ""
+        log.warning("can't create topic %s%s: %s", name, others, reason)
+
+
+class AutoCreation:
+    """Makes topics, each once however many ask for it."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._refusals = Refusals(broker.clock)
+        self._under_way: dict[str, asyncio.Future[None]] = {}
+
+    async def create(self, names: Sequence[str], request: Request) -> None:
+        """Make topics within the quota of whoever asked for them. Returns when they are there or
+        refused, or when the wait is over; they are made nevertheless."""
+        broker, loop = self._broker, asyncio.get_running_loop()
+        wanted = [name for name in names[: UNDER_WAY_MAX + 1] if name not in self._under_way]
+        if max(len(names), len(wanted) + len(self._under_way)) > UNDER_WAY_MAX:
+            self._refusals.tell(len(names), names[0], "they are too many at once")
+            return
+        if wanted:
+            self._under_way.update(dict.fromkeys(wanted, loop.create_future()))
+            broker.spawn(self._create(wanted, broker.mutations(request, strict_from=0)))
+        await self._wait(names)
+
+    async def create_internal(self, name: str) -> None:
+        """The same for the topic of a coordinator, which is within nobody's quota."""
+        if name not in self._under_way:
+            self._under_way[name] = asyncio.get_running_loop().create_future()
+            self._broker.spawn(self._create_internal(name))
+        await self._wait([name])
+
+    async def _wait(self, names: Sequence[str]) -> None:
+        broker = self._broker
+        wait_ms = broker.config.get_int(AUTO_CREATE_WAIT_MS)
+        if not wait_ms:
+            return
+        enough: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        left = dict.fromkeys(self._under_way[name] for name in names)
+
+        def end() -> None:
+            if not enough.done():
+                enough.set_result(None)
+
+        def made(one: asyncio.Future[None]) -> None:
+            left.pop(one, None)
+            if not left:
+                end()
+
+        for each in list(left):
+            each.add_done_callback(made)
+        timer = broker.clock.call_later(wait_ms, end)
+        try:
+            await enough
+        finally:
+            timer.cancel()
+            for each in left:
+                each.remove_done_callback(made)
+
+    async def _create(self, names: list[str], mutations: Mutations) -> None:
+        broker = self._broker
+        request = CreateTopicsRequest(
+            topics=[CreatableTopic(name, -1, -1) for name in names], validate_only=False
+        )
+        try:
+            response = await create(broker, request, mutations.take)
+            _, refused = await broker.slices.split(
+                lambda topic: topic.error_code in _THERE, response.topics
+            )
+            if refused:
+                self._refusals.tell(len(refused), refused[0].name, refused[0].error_message)
+        finally:
+            self._done(names)
+
+    async def _create_internal(self, name: str) -> None:
+        try:
+            await ensure_topic(self._broker, name)
+        except KafkaError as error:
+            self._refusals.tell(1, name, str(error))
+        finally:
+            self._done([name])
+
+    def _done(self, names: list[str]) -> None:
+        for done in dict.fromkeys(self._under_way.pop(name) for name in names):
+            if not done.done():
+                done.set_result(None)

@@ -1,0 +1,1 @@
+"""Metrics, health checks, state dumps and log levels."""

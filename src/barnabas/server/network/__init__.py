@@ -1,0 +1,1 @@
+"""Listeners and connections: bytes to frames, responses in order, back-pressure."""

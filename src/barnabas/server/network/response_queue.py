@@ -1,0 +1,254 @@
+"""Answers of one connection on their way out: gathered in a turn of the loop, sent in one write."""
+
+from __future__ import annotations
+
+from functools import partial
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final
+
+from barnabas.log.read import SPAN_BYTES
+from barnabas.ports import Buffer, Span, Transport
+from barnabas.server.requests.limits import (
+    FETCH_AT_ONCE_BYTES,
+    FETCH_FIRST_BYTES,
+    FETCH_GROWTH,
+    FETCH_SPARED,
+    RECOUNT_MS,
+    UNSENT_NOTED_BYTES,
+    UNSENT_PATIENCE_TICKS,
+)
+from barnabas.server.requests.request import Payload, Request
+from barnabas.server.requests.response_limiter import Body, Common
+
+if TYPE_CHECKING:
+    from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.scheduling.meter import Meter
+
+_SIZE: Final = Struct(">i")
+
+
+class ResponseQueue:
+    """What was answered and not yet given to the loop, and how much of that the client has not
+    taken."""
+
+    __slots__ = (
+        "_blocked_tick",
+        "_context",
+        "_memory",
+        "_out",
+        "_queued",
+        "_scheduled",
+        "_shared",
+        "_spans",
+        "_spared",
+        "_unsent",
+        "_watched",
+        "blocked",
+        "done",
+        "gated",
+        "large",
+        "meter",
+        "room",
+        "transport",
+    )
+
+    def __init__(self, context: ListenerContext) -> None:
+        self._context = context
+        self._memory = context.memory
+        #: Buffers, and spans if `_spans` says so.
+        self._out: list[Any] = []
+        self._spans = False
+        self._scheduled = self._queued = self._watched = False
+        self._unsent = self._blocked_tick = 0
+        #: Of what counts as unsent, bytes that other clients get, too.
+        self._shared: list[Body] = []
+        #: The most bytes that the client may be sent at once: little at first, and more for who has
+        #: taken what it got.
+        self.room = FETCH_FIRST_BYTES
+        #: Above 0 it takes large answers as they come; at one somebody looks again.
+        self._spared = 0
+        #: Bytes of the largest answer since the last `look`, if it tells something.
+        self.large = 0
+        self.transport: Transport | None = None
+        #: The client does not read.
+        self.blocked = False
+        #: What it `holds` may be an answer that came through a gate (`large_answers.py`).
+        self.gated = False
+        #: What was answered since the last flush.
+        self.done: list[Request] = []
+        #: The connection's share of the loop's time, while somebody has a quota on that.
+        self.meter: Meter | None = None
+
+    def add(self, payload: Payload) -> None:
+        """An answer, to be sent with the next flush."""
+        out = self._out
+        if isinstance(payload, list):
+            size = sum(map(len, payload))
+            out.append(_SIZE.pack(size))
+            out.extend(payload)
+            if size > UNSENT_NOTED_BYTES:
+                self._settle(self._unsent + size)
+                if isinstance(payload, Common):
+                    self._share(payload.body)
+            self._spans |= size >= SPAN_BYTES
+            if size * FETCH_GROWTH > FETCH_FIRST_BYTES:
+                self.large = max(self.large, size)
+        else:
+            out.append(_SIZE.pack(len(payload)))
+            out.append(payload)
+
+    @property
+    def has_no_room(self) -> bool:
+        """Whether clients that do not read hold all the memory that answers may have."""
+        return self._memory.answers_full
+
+    @property
+    def holds(self) -> bool:
+        """Whether the node keeps bytes for the client."""
+        transport = self.transport
+        return transport is not None and bool(self._out or transport.get_write_buffer_size())
+
+    def look(self) -> None:
+        """See whether the client has taken the last large answer, and give it room for more."""
+        if self._out:
+            return  # it has not even left
+        if (self._unsent or self.gated) and not self.holds:
+            # A fast reader takes a hundred megabytes before `_recount` looks again.
+            self._blocked_tick = self._context.tick
+            self.gated = False
+            self._settle(0)
+        room, self.large = self.large * FETCH_GROWTH, 0
+        if room <= self.room and self._spared > 1:
+            self._spared -= 1
+        elif self.transport is not None and self.transport.unacknowledged():
+            self.room = FETCH_FIRST_BYTES
+            self._spared = 0
+        else:
+            self.room = max(self.room, room)
+            self._spared = FETCH_SPARED
+
+    def flush_soon(self) -> None:
+        """Send at the end of this turn of the loop."""
+        if not self._scheduled and self.done:
+            self._scheduled = True
+            meter = self.meter
+            self._context.call_soon(self.flush if meter is None else partial(meter.run, self.flush))
+
+    def flush(self, *, at_once: bool = False) -> None:
+        """Send; what is large when it is its turn, or `at_once`. Who takes large answers need not wait
+        for a turn that nobody else wants."""
+        if self._spans and not (at_once or self._goes_first()):
+            if not self._queued:
+                self._queued = True
+                self.give_way()  # it asks for much
+                send = partial(self.flush, at_once=True)
+                self._context.large.add(
+                    send if self.meter is None else partial(self.meter.run, send)
+                )
+            return
+        self._scheduled = self._queued = False
+        out, done = self._out, self.done
+        transport = self.transport
+        if not done:
+            return
+        self.done = []
+        if out and transport is not None:
+            self._out = []
+            if self._spans:
+                self._spans = False
+                _send(transport, out)
+            elif len(out) == 2:
+                transport.write(b"".join(out))
+            else:
+                transport.writelines(out)
+        self._context.record(done)
+        if self._unsent and not self.blocked and not self._watched:
+            self._context.call_soon(self._recount)
+
+    def _goes_first(self) -> bool:
+        """Whether a large answer may leave in this turn of the loop."""
+        taken = self._spared and self.large <= FETCH_AT_ONCE_BYTES
+        return bool(taken) and self._context.large.take_turn()
+
+    def take_time(self) -> None:
+        """The next answer waits for the disk: it may wait for its turn, too."""
+        self._spared = 0
+
+    def give_way(self) -> None:
+        """What the client sends next may wait for what others send."""
+        if self.transport is not None:
+            self.transport.give_way(self._context.patience)
+
+    def block(self) -> None:
+        """The client does not take what is sent."""
+        self.blocked = True
+        self._spared = 0
+        self._blocked_tick = self._context.tick
+        if self.transport is not None and not self._unsent:
+            self._settle(self.transport.get_write_buffer_size())
+
+    def unblock(self) -> None:
+        """The client has taken everything."""
+        self.blocked = False
+        self._settle(0)
+
+    def clear(self) -> None:
+        """The client is gone."""
+        self.transport = None
+        self._settle(0)
+        self._out.clear()
+        self.done.clear()
+
+    def hinders(self) -> int:
+        """Bytes that the client has not taken for too long, should others wait for memory."""
+        patient = self._context.tick - self._blocked_tick < UNSENT_PATIENCE_TICKS
+        return 0 if patient else self._unsent
+
+    def _settle(self, size: int) -> None:
+        """Tell the node how much of its memory waits here for the client to read."""
+        self._memory.unsent += size - self._unsent
+        self._unsent = size
+        if self._shared and not size:
+            for body in self._shared:
+                body.holders -= 1
+                if body.holders:
+                    self._memory.unsent += body.size
+            self._shared.clear()
+
+    def _share(self, body: Body) -> None:
+        """Bytes that several clients have not taken count once."""
+        if body.holders:
+            self._memory.unsent -= body.size
+        body.holders += 1
+        self._shared.append(body)
+
+    def _recount(self) -> None:
+        """The kernel has what it takes. What it left the loop tells of only from 64 KiB on (`block`),
+        and yet it keeps the whole of an answer of which a byte is left: look again until all is gone.
+        """
+        transport = self.transport
+        if self.blocked or transport is None:
+            self._watched = False
+        elif transport.get_write_buffer_size():
+            if not self._watched:
+                self._watched = True
+                self._blocked_tick = self._context.tick
+            self._context.clock.call_later(RECOUNT_MS, self._recount)
+        else:
+            self._watched = False
+            self._settle(0)
+
+
+def _send(transport: Transport, out: list[Buffer | Span]) -> None:
+    """Buffers together, and what lies in files from there."""
+    buffers: list[Buffer] = []
+    for piece in out:
+        if isinstance(piece, bytes | bytearray | memoryview):
+            buffers.append(piece)
+            continue
+        if buffers:
+            transport.writelines(buffers)
+            buffers = []
+        transport.sendfile(piece)
+    if buffers:
+        transport.writelines(buffers)

@@ -1,0 +1,1 @@
+"""The partitions that this broker holds: appends, fetches and replication."""

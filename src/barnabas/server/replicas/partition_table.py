@@ -1,0 +1,120 @@
+"""The partitions that this node holds, opened on first use."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+Found = HostedPartition | ErrorCode | None
+"""The partition; the error a client gets for it; or `None`: it is here and has to be opened."""
+
+
+class Partitions:
+    """All open partitions of this node, by topic name. Others are opened on first use.
+
+    `locate` says whether a partition belongs here (NONE) or which error a client gets; `load` opens
+    its log, or raises `KafkaError`.
+    """
+
+    def __init__(
+        self,
+        locate: Callable[[str, int], ErrorCode],
+        load: Callable[[str, int], Awaitable[HostedPartition]],
+    ) -> None:
+        self._locate = locate
+        self._load = load
+        #: Told of each partition before it is served.
+        self.on_open: Callable[[HostedPartition], None] = lambda _: None
+        self._hosted: dict[tuple[str, int], HostedPartition] = {}
+        #: Those at which an acknowledgement has waited since the last `expire`.
+        self._awaited: dict[HostedPartition, None] = {}
+        self._opening: dict[tuple[str, int], asyncio.Future[None]] = {}
+        self._broken: dict[tuple[str, int], ErrorCode] = {}
+        #: Dropped while they were being opened: how that ends says nothing of what comes after.
+        self._dropped: set[tuple[str, int]] = set()
+        #: Served partitions by the bytes that name them in a Produce (`handlers.produce`).
+        self.produced_by_id: dict[bytes, HostedPartition] = {}
+        self.produced_by_name: dict[bytes, HostedPartition] = {}
+
+    def __iter__(self) -> Iterator[HostedPartition]:
+        return iter(list(self._hosted.values()))
+
+    def __len__(self) -> int:
+        return len(self._hosted)
+
+    def opened(self, topic: str, index: int) -> HostedPartition | None:
+        """The partition if it is open already."""
+        return self._hosted.get((topic, index))
+
+    def get(self, topic: str, index: int) -> Found:
+        """The partition without waiting."""
+        hosted = self._hosted.get((topic, index))
+        if hosted is not None:
+            return hosted
+        return self._locate(topic, index) or self._broken.get((topic, index))
+
+    async def open(self, topic: str, index: int) -> HostedPartition | ErrorCode:
+        """The partition, opened if need be."""
+        key = (topic, index)
+        while (opening := self._opening.get(key)) is not None:
+            await asyncio.shield(opening)
+        found = self.get(topic, index)
+        if found is not None:
+            return found
+        opening = self._opening[key] = asyncio.get_running_loop().create_future()
+        try:
+            hosted = await self._load(topic, index)
+        except KafkaError as error:
+            # Not tried again with every request: until a restart, or until it is created anew.
+            if key not in self._dropped:
+                self._broken[key] = error.code
+            return error.code
+        else:
+            self._hosted[key] = hosted
+            hosted.awaited = self._awaited
+            self.on_open(hosted)
+            return hosted
+        finally:
+            del self._opening[key]
+            self._dropped.discard(key)
+            opening.set_result(None)
+
+    def drop(self, topic: str, index: int, error: ErrorCode) -> None:
+        """Stop serving a partition; `error` is what its waiting clients get."""
+        key = (topic, index)
+        self._broken.pop(key, None)
+        if key in self._opening:
+            self._dropped.add(key)
+        hosted = self._hosted.pop(key, None)
+        if hosted is not None:
+            for head in hosted.produced_as:
+                for known in (self.produced_by_id, self.produced_by_name):
+                    if known.get(head) is hosted:
+                        del known[head]
+            hosted.stop(error)
+
+    def close(self) -> None:
+        """The node stops: nobody appends any more, not even clients that were gone before and whose
+        requests are still carried out."""
+        self._locate = lambda _topic, _index: ErrorCode.NOT_LEADER_OR_FOLLOWER
+        for hosted in self:
+            hosted.stop(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    def remember_produced(self, hosted: HostedPartition, head: bytes, *, by_id: bool) -> None:
+        """`head` in a Produce means this partition until it is dropped."""
+        if self._hosted.get((hosted.topic, hosted.index)) is hosted:
+            known = self.produced_by_id if by_id else self.produced_by_name
+            known[head] = hosted
+            if head not in hosted.produced_as:
+                hosted.produced_as += (head,)
+
+    def expire(self, now_ms: int) -> None:
+        """Answer acknowledgements that ran out of time. Idle partitions cost nothing."""
+        for hosted in list(self._awaited):
+            if hosted.waiting:
+                hosted.expire(now_ms)
+            else:
+                del self._awaited[hosted]

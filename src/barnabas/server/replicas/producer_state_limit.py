@@ -1,0 +1,104 @@
+"""A bound on the producers that all partitions of a node remember.
+
+None is forgotten before its time, since its retries would be written twice: new ones are refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from barnabas.config.own import PRODUCERS_MAX
+from barnabas.server.monitoring.limit_log import Refusals
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.partition import HostedPartition
+
+#: One entry in so many may be a stranger's: an id that the cluster never gave out, or one that a
+#: partition knows only from a WriteTxnMarkers request.
+STRANGERS_SHARE: Final = 50
+#: Counting takes milliseconds; it is done only at a limit, and no more often than this.
+RECOUNT_MS: Final = 10_000
+#: For so long after a refusal a new producer has to begin with sequence 0. A partition takes any
+#: sequence from a producer it does not know, and a second batch must not overtake the refused first.
+IN_ORDER_MS: Final = 30_000
+
+
+class ProducerStateLimit:
+    """An entry is one producer on one partition. Between two counts their number only grows."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._limit = broker.config.get_int(PRODUCERS_MAX)
+        self._count = 0
+        self._strangers: set[tuple[str, int, int]] = set()
+        """Topic, partition, producer id."""
+        self._recount_ms = self._any_sequence_ms = broker.clock.monotonic_ms()
+        self._refusals = Refusals(
+            broker.clock,
+            f"new producers are refused: partitions remember {PRODUCERS_MAX}={self._limit}, or "
+            f"made-up ids take 1/{STRANGERS_SHARE} of it; look for a client that keeps making "
+            "producers, lower producer.id.expiration.ms, or raise the setting",
+        )
+
+    def watch(self, hosted: HostedPartition) -> None:
+        """A partition is opened, with whatever its log holds."""
+        producers = hosted.log.producers
+        self._count += producers.entries
+        producers.admit = partial(self._admit_batch, hosted.topic, hosted.index)
+
+    def _admit_batch(self, topic: str, index: int, producer_id: int, sequence: int) -> bool:
+        if sequence > 0 and self._broker.clock.monotonic_ms() < self._any_sequence_ms:
+            return False
+        if not 0 <= producer_id < self._broker.image.producer_ids.next_producer_id:
+            return self._admit_stranger(topic, index, producer_id)
+        room = self._has_room(stranger=False)
+        self._count += room
+        return room
+
+    def admit_marker(self, hosted: HostedPartition, producer_id: int, *, own: bool) -> bool:
+        """Whether a marker may be written. Those of the node's `own` coordinator always may, and so
+        may all that end something."""
+        if hosted.log.producers.knows(producer_id):
+            return True
+        self._count += own
+        return own or self._admit_stranger(hosted.topic, hosted.index, producer_id)
+
+    def admit_transaction(self, producer_id: int, places: Iterable[tuple[str, int]]) -> bool:
+        """Whether partitions may join a transaction: each will remember its marker."""
+        return (
+            self._count < self._limit
+            or all(self._is_known(topic, index, producer_id) for topic, index in places)
+            or self._has_room(stranger=False)
+        )
+
+    def _admit_stranger(self, topic: str, index: int, producer_id: int) -> bool:
+        if not self._has_room(stranger=True):
+            return False
+        self._count += 1
+        self._strangers.add((topic, index, producer_id))
+        return True
+
+    def _has_room(self, *, stranger: bool) -> bool:
+        now_ms = self._broker.clock.monotonic_ms()
+        if self._is_full(stranger) and now_ms >= self._recount_ms:
+            self._recount_ms = now_ms + RECOUNT_MS
+            self._count = sum(each.log.producers.entries for each in self._broker.partitions)
+            self._strangers = {each for each in self._strangers if self._is_known(*each)}
+        if not self._is_full(stranger):
+            return True
+        if not stranger:
+            self._any_sequence_ms = now_ms + IN_ORDER_MS
+        self._refusals.note()
+        return False
+
+    def _is_full(self, stranger: bool) -> bool:
+        return self._count >= self._limit or (
+            stranger and len(self._strangers) * STRANGERS_SHARE >= self._limit
+        )
+
+    def _is_known(self, topic: str, index: int, producer_id: int) -> bool:
+        hosted = self._broker.partitions.opened(topic, index)
+        return hosted is not None and hosted.log.producers.knows(producer_id)

@@ -1,0 +1,421 @@
+"""Which partitions live on this node: the metadata image on one side, the log directories on the other.
+
+Replay of the metadata log is the only way in: a partition is opened, reconfigured, led or removed
+because the image says so.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from barnabas.config import topics
+from barnabas.config.broker import BrokerConfig
+from barnabas.config.log_config import LogConfig
+from barnabas.config.values import ConfigError
+from barnabas.log.errors import LogDamaged, StorageError
+from barnabas.log.log import Log
+from barnabas.log.manager import LogManager
+from barnabas.log.names import LOG_STARTS
+from barnabas.log.writer import LogWriter
+from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.image.configs import BROKER, TOPIC
+from barnabas.metadata.image.partition import Partition
+from barnabas.partition.replica import Replica
+from barnabas.server.controller.topics import made_when_used
+from barnabas.server.replicas.directory_assignments import may_be_away
+from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.replicas.partition_table import Partitions
+from barnabas.server.replicas.topic_counters import TopicTable
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.log.directory import LogDirectory
+    from barnabas.metadata.delta import MetadataDelta
+    from barnabas.metadata.image.topics import TopicsDelta
+
+log = logging.getLogger("barnabas.server")
+
+T = TypeVar("T")
+
+#: Partitions made by one job of the executor. Each of its threads has so many files open at once,
+#: which `host.limits` must have left them.
+PREPARE_AT_ONCE: Final = 16
+#: Such jobs at the same time: the file system commits them together, and one thread of the executor
+#: is left to others.
+JOBS: Final = 3
+#: Deleted partitions that are renamed at the same time, sharing syncs; more when no client is served.
+RENAMES: Final = 16
+RENAMES_AT_STOP: Final = 2_048
+#: New partitions whose directories a start or a stop waits for: each takes about a millisecond.
+AWAITED: Final = 256
+
+
+class ReplicaManager:
+    """Opens, reconfigures and removes partitions as the image changes."""
+
+    def __init__(self, config: BrokerConfig, manager: LogManager) -> None:
+        self.config = config
+        #: Told when the node's own configuration is another one.
+        self.on_config: Callable[[], None] = _nothing
+        self.partitions = Partitions(self._locate, self._load)
+        self.counters = TopicTable()
+        self._manager = manager
+        self._image = MetadataImage.empty()
+        self._log_configs: dict[frozenset[tuple[str, str]], LogConfig] = {}
+        """By what topics set, as long as no config changes."""
+        self._adopt()
+        self._new: OrderedDict[tuple[str, int], bytes] = OrderedDict()
+        """Partitions whose directories are still to be made, with topic id."""
+        self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
+        """Partitions whose directories are still to be renamed."""
+        self._leaving: OrderedDict[tuple[str, int], None] = OrderedDict()
+        """Those of them whose turn has not come. A plain dict gets slow when emptied from the front."""
+        self._renames = RENAMES
+        self._jobs = 0
+        """Of the executor, that make and rename them."""
+        self._idle: asyncio.Future[None] | None = None
+        """Done when there are none; made when somebody waits for that."""
+        self._made_after: dict[tuple[str, int], bytes] = {}
+        """New partitions, with topic id, whose name is still that of a partition being retired."""
+
+    @property
+    def writer(self) -> LogWriter:
+        """What takes appended records to disk."""
+        return self._manager.writer
+
+    def log_config(self, topic: str) -> LogConfig:
+        """The effective configuration of a topic; topics that set the same share it."""
+        overrides = self._image.configs.of(TOPIC, topic)
+        given = frozenset(overrides.items())
+        found = self._log_configs.get(given)
+        if found is None:
+            found = self._log_configs[given] = topics.log_config(self.config, overrides)
+        return found
+
+    # -- the image -------------------------------------------------------------------------------
+
+    def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
+        """A new image is committed: follow it."""
+        self._image = new
+        if delta.configs is not None:
+            self._reconfigure(delta)
+        if delta.topics is None:
+            return
+        for topic in delta.topics.deleted.values():
+            for index in topic.partitions:
+                self.partitions.drop(topic.name, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+                self._retire(topic.name, index)
+            self.counters.forget(topic.name)
+        for topic_id, change in delta.topics.changed.items():
+            name = new.topics.by_id[topic_id].name
+            changed = change.changed_partitions if change.base.partitions else {}
+            for index, partition in changed.items():
+                hosted = self.partitions.opened(name, index)
+                if hosted is not None:
+                    _lead(hosted, partition)
+        if old.provenance.offset >= 0:  # else it is what was there when the node started
+            self._prepare(delta.topics)
+
+    def _prepare(self, delta: TopicsDelta) -> None:
+        """Make the directories of new partitions, so that their first use need not."""
+        for topic_id, change in delta.changed.items():
+            if made_when_used(change.base.name):
+                continue
+            name, before, node_id = change.base.name, change.base.partitions, self.config.node_id
+            for index, partition in change.changed_partitions.items():
+                if node_id in partition.replicas and index not in before:
+                    self._new[name, index] = topic_id
+        self._work()
+
+    async def make_missing(self) -> None:
+        """Make the replicas that are in no directory: a crash came between their creation and that
+        of their files, or the directory they were in is used no more. Not while one is offline:
+        they may be there. Very many are made while the node serves."""
+        if self._manager.any_offline:
+            return
+        for topic in self._image.topics.by_id.values():
+            if made_when_used(topic.name):
+                continue
+            for index, partition in topic.partitions.items():
+                key = (topic.name, index)
+                if self.config.node_id in partition.replicas and key not in self._manager.homes:
+                    self._new[key] = topic.id
+        for key in islice(self._new, AWAITED):
+            log.warning("%s-%s is in no log directory: it begins anew", *key)
+        more = len(self._new) - AWAITED
+        self._work()
+        if more > 0:
+            log.warning("%s more partitions are in no log directory and begin anew", more)
+        else:
+            await self.settled()
+
+    async def stop(self) -> None:
+        """Finish the work on directories. Of very many new partitions most are left to the next
+        start, as after a crash: nothing was written to them. Not those that the metadata has no log
+        directory for: a start could not tell them from those of a disk that is away."""
+        self._renames = RENAMES_AT_STOP
+        left = [
+            key
+            for key in islice(self._new, AWAITED, None)
+            if (partition := self._image.topics.partition(*key)) and self._assigned(partition)
+        ]
+        for key in left:
+            del self._new[key]
+        if left:
+            log.info("%s new, empty partitions get their directories at the next start", len(left))
+        await self.settled()
+
+    async def settled(self) -> None:
+        """Return when all new partitions have their directories, and deleted ones have none."""
+        if self._jobs or self._leaving or self._new:
+            if self._idle is None:
+                self._idle = asyncio.get_running_loop().create_future()
+            await asyncio.shield(self._idle)
+
+    def _work(self) -> None:
+        """Begin the next jobs as others are done: what is used for the first time meanwhile comes in
+        between, and is made on the way."""
+        while self._leaving and self._jobs < self._renames:
+            self._retire_now(next(iter(self._leaving)))
+        while self._jobs < JOBS and (some := self._next_new()):
+            self._jobs += 1
+            self._manager.prepare(some, self._job_done)
+        if not self._jobs and self._idle is not None:
+            self._idle.set_result(None)
+            self._idle = None
+
+    def _job_done(self) -> None:
+        self._jobs -= 1
+        asyncio.get_running_loop().call_soon(self._work)
+
+    def _next_new(self) -> list[tuple[tuple[str, int], bytes, LogDirectory | None]]:
+        some: list[tuple[tuple[str, int], bytes, LogDirectory | None]] = []
+        while self._new and len(some) < PREPARE_AT_ONCE:
+            key = next(iter(self._new))
+            topic = self._image.topics.by_id.get(self._new.pop(key))
+            partition = None if topic is None else topic.partitions.get(key[1])
+            if topic is None or partition is None:
+                continue  # deleted since
+            if key in self._retiring:
+                self._made_after[key] = topic.id
+            elif key not in self._manager.homes:
+                some.append((key, topic.id, self._assigned(partition)))
+        return some
+
+    def _assigned(self, partition: Partition) -> LogDirectory | None:
+        """The live directory that the metadata has for this node's replica, if it has one."""
+        return self._manager.directory_of(partition.directory(self.config.node_id))
+
+    def _reconfigure(self, delta: MetadataDelta) -> None:
+        assert delta.configs is not None
+        self._log_configs.clear()
+        changed = delta.configs.changed
+        if any(kind == BROKER for kind, _ in changed):
+            configs = self._image.configs
+            try:
+                self.config = self.config.with_dynamic(
+                    configs.of(BROKER, ""), configs.of(BROKER, str(self.config.node_id))
+                )
+            except ConfigError as error:
+                log.error("dynamic configs contradict each other, the former ones stay: %s", error)
+            self._adopt()
+            self.on_config()
+            names = {topic for topic, _ in self._manager.logs}
+        else:
+            names = {name for kind, name in changed if kind == TOPIC}
+        # Logs that recovery or retention opened belong to no hosted partition yet.
+        for (topic, index), opened in self._manager.logs.items():
+            if topic in names:
+                target = self.partitions.opened(topic, index) or opened
+                target.update_config(self.log_config(topic))
+
+    def has_files(self, topic: str, index: int) -> bool:
+        """Whether the partition has been used on this node."""
+        return (topic, index) in self._manager.homes
+
+    def _adopt(self) -> None:
+        """What the logs as a whole take from the node's own configuration."""
+        self._manager.producer_expiration_ms = self.config.get_int("producer.id.expiration.ms")
+        self._manager.cordoned = self.config.cordoned_log_dirs
+
+    def strays(self) -> list[tuple[str, int]]:
+        """Partitions on disk that the metadata does not know."""
+        known = self._image.topics
+        return [
+            (topic, index)
+            for topic, index in self._manager.homes
+            if known.partition(topic, index) is None
+        ]
+
+    # -- partitions ------------------------------------------------------------------------------
+
+    def _locate(self, topic: str, index: int) -> ErrorCode:
+        partition = self._image.topics.partition(topic, index)
+        if partition is None:
+            return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        if self.config.node_id not in partition.replicas:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        home = self._manager.homes.get((topic, index))
+        if home is not None:
+            return ErrorCode.NONE if home.offline is None else ErrorCode.KAFKA_STORAGE_ERROR
+        key, manager = (topic, index), self._manager
+        if key in self._new:
+            return ErrorCode.NONE
+        if key not in self._retiring and manager.any_offline:  # noqa: SIM102
+            # It may be in the directory that is offline: an empty one must not take its place.
+            if may_be_away(manager, self.config.node_id, key, partition):
+                return ErrorCode.KAFKA_STORAGE_ERROR
+        return ErrorCode.NONE
+
+    async def _load(self, name: str, index: int) -> HostedPartition:
+        """Open or create the log of a partition that belongs here. Raises `KafkaError`."""
+        retiring = self._retiring.get((name, index))
+        if retiring is not None:
+            if (name, index) in self._leaving:
+                self._retire_now((name, index))
+            await retiring
+        topic = self._image.topics.by_name.get(name)
+        if topic is None:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        opened = await self._open(name, index)
+        if opened.topic_id is not None and opened.topic_id != topic.id:
+            # Left by a topic of the same name whose deletion was cut off.
+            log.warning("%s-%s on disk belongs to a deleted topic; it is set aside", name, index)
+            await self._set_aside(name, index)
+            if self._manager.any_offline:
+                raise StorageError(f"{name}-{index} may be in a log directory that is offline")
+            opened = await self._open(name, index)
+        partition = self._image.topics.partition(name, index)
+        if partition is None or topic.id not in self._image.topics.by_id:
+            self._retire(name, index)
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        # Recovery or retention may have opened it long ago, or while its configs changed.
+        opened.update_config(self.log_config(name))
+        replica = Replica(self.config.node_id, name, topic.id, index)
+        replica.high_watermark = opened.high_watermark
+        hosted = HostedPartition(
+            replica,
+            opened,
+            self.counters.of(name),
+            validate_all=self.config.validation == "full",
+        )
+        _lead(hosted, partition)
+        return hosted
+
+    async def _open(self, name: str, index: int) -> Log:
+        topic = self._image.topics.by_name.get(name)
+        if topic is None or index not in topic.partitions:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        future: asyncio.Future[Log] = asyncio.get_running_loop().create_future()
+
+        def done(opened: Log | None, error: Exception | None) -> None:
+            if future.done():
+                return
+            if opened is not None:
+                future.set_result(opened)
+            else:
+                future.set_exception(error or StorageError())
+
+        directory = self._assigned(topic.partitions[index])
+        config = self.log_config(name)
+        self._manager.create(name, index, config, topic.id, done, directory=directory)
+        try:
+            return await future
+        except LogDamaged as damage:
+            log.error("%s-%s can't be opened: %s", name, index, damage)
+            raise StorageError(str(damage)) from damage
+
+    @property
+    def log_directories(self) -> Sequence[LogDirectory]:
+        """Those of `log.dirs`, in their order, offline ones included."""
+        return self._manager.directories
+
+    def keep_log_starts(self, done: Callable[[], None]) -> None:
+        """Checkpoint the log starts; `done` once that is durable, or its directory failed."""
+        self._manager.checkpoints.write(LOG_STARTS, done)
+
+    # -- removal ---------------------------------------------------------------------------------
+
+    def _retire(self, name: str, index: int) -> None:
+        """Delete the files of a partition, now by name and later for good."""
+        key = (name, index)
+        if key in self._manager.homes and key not in self._leaving:
+            self._retiring[key] = asyncio.get_running_loop().create_future()
+            self._leaving[key] = None
+            self._work()
+
+    def _retire_now(self, key: tuple[str, int]) -> None:
+        del self._leaving[key]
+        self._jobs += 1
+        future = self._retiring[key]
+
+        def done(error: Exception | None) -> None:
+            if error is not None:
+                log.error("can't delete %s-%s: %s", *key, error)
+            if self._retiring.get(key) is future:
+                del self._retiring[key]
+                self._make_anew(key)
+            if not future.done():
+                future.set_result(None)
+            self._job_done()
+
+        self._manager.delete(*key, done)
+
+    def _make_anew(self, key: tuple[str, int]) -> None:
+        """The name of a retired partition is free: make the new one that waited for it, if any."""
+        topic_id = self._made_after.pop(key, None)
+        if topic_id is not None:
+            self._new[key] = topic_id
+
+    async def _set_aside(self, name: str, index: int) -> None:
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def done(error: Exception | None) -> None:
+            if future.done():
+                return
+            if error is None:
+                future.set_result(None)
+            else:
+                future.set_exception(StorageError(str(error)))
+
+        self._manager.stray(name, index, done)
+        await future
+
+    async def set_strays_aside(self) -> None:
+        """Rename what the metadata does not know, so that it is neither served nor lost."""
+        for topic, index in self.strays():
+            log.warning("%s-%s is in no metadata; it is set aside as -stray", topic, index)
+            await self._set_aside(topic, index)
+
+    async def recover_all(self) -> int:
+        """Open every partition that was not stopped cleanly; returns how many."""
+        unrecovered = self._manager.unrecovered()
+        for topic, index in unrecovered:
+            await self.partitions.open(topic, index)
+        return len(unrecovered)
+
+    def directory_failed(self, path: str) -> None:
+        """A log directory is offline: its partitions answer KAFKA_STORAGE_ERROR from now on."""
+        for hosted in list(self.partitions):
+            home = self._manager.homes.get((hosted.topic, hosted.index))
+            if home is not None and home.path == path:
+                self.partitions.drop(hosted.topic, hosted.index, ErrorCode.KAFKA_STORAGE_ERROR)
+
+
+def _nothing() -> None:
+    return
+
+
+def _lead(hosted: HostedPartition, partition: Partition) -> None:
+    hosted.lead(
+        partition.leader,
+        partition.leader_epoch,
+        partition.partition_epoch,
+        partition.replicas,
+        partition.isr,
+    )

@@ -1,0 +1,357 @@
+"""From (API key, version) to the handler, and from the handler's answer to bytes.
+
+Two kinds of handlers: *raw* ones (Produce, Fetch) read the frame themselves; the others get a decoded
+message and return a message, a coroutine that will, or nothing when the request is answered by its
+ticket (`coordinators/tickets.py`).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Coroutine, Generator
+from functools import partial
+from importlib import import_module
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from barnabas.ports import Buffer, Span
+from barnabas.server.handlers import CROWDED, DECODED, GATED, RAW, REPEATED
+from barnabas.server.requests.request import Payload, Request
+from barnabas.server.scheduling.meter import Longest, Metered
+from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.wire import codec
+from barnabas.wire.apis import API, Api
+from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
+from barnabas.wire.message import Message
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request_times import ApiTimes
+
+log = logging.getLogger("barnabas.server")
+
+_CORRELATION: Final = Struct(">i")
+API_VERSIONS: Final = 18
+#: What is written at once; the rest of a larger answer in slices (elements: 32 times as many).
+SLICES_AT_ONCE: Final = 4
+#: A larger answer is sent as several buffers.
+PIECE_BYTES: Final = 64 * 1024
+
+M = TypeVar("M", bound=Message)
+MessageHandler = Callable[
+    ["Broker", Request, Any], Message | Coroutine[Any, Any, Message | None] | None
+]
+
+
+class Entry:
+    """What serves one version of one API, and how often it did."""
+
+    __slots__ = ("count", "flexible", "handle", "times")
+
+    def __init__(
+        self, handle: Callable[[Request], Payload | None], flexible: bool, times: ApiTimes
+    ) -> None:
+        self.handle = handle
+        self.flexible = flexible
+        self.count = 0
+        self.times = times
+
+
+def response_header(request: Request, flexible: bool) -> bytearray:
+    """The response header; ApiVersions always answers with the old one (KIP-511)."""
+    head = bytearray(_CORRELATION.pack(request.correlation_id))
+    if flexible and request.api_key != API_VERSIONS:
+        head.append(0)
+    return head
+
+
+def encode_response(request: Request, message: Message, flexible: bool) -> bytearray:
+    """Header and body of an answer."""
+    out = response_header(request, flexible)
+    codec.writer(type(message), request.api_version)(message, out)
+    return out
+
+
+def build_table(broker: Broker, *, controller: bool) -> dict[tuple[int, int], Entry]:
+    """All versions of all APIs that a listener serves."""
+    table: dict[tuple[int, int], Entry] = {}
+    for key in sorted(RAW | DECODED):
+        api = API[key]
+        if not (api.on_controller if controller else api.on_broker):
+            continue
+        for version in range(api.min_version, api.max_version + 1):
+            table[(key, version)] = lazy_entry(broker, api, version >= api.flexible)
+    return table
+
+
+def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
+    """An entry whose handler is imported at its first request."""
+
+    def first(request: Request) -> Payload | None:
+        if api.key in RAW:
+            entry.handle = partial(_load(RAW[api.key]), broker)
+        else:
+            entry.handle = _message_entry(broker, api, _load(DECODED[api.key]), flexible)
+            if api.key in REPEATED:
+                entry.handle = _repeated_entry(broker, api, request.api_version, entry.handle)
+            elif api.key in CROWDED:
+                entry.handle = _crowded_entry(broker, entry.handle)
+            elif api.key in GATED:
+                from barnabas.server.requests.read_only import gated_entry
+
+                entry.handle = gated_entry(broker, _load(DECODED[api.key]), entry.handle)
+        return entry.handle(request)
+
+    entry = Entry(first, flexible, broker.recorder.of(api.key))
+    return entry
+
+
+def _load(name: str) -> Callable[..., Any]:
+    handle: Callable[..., Any] = import_module(name).handle
+    return handle
+
+
+def _message_entry(
+    broker: Broker, api: Api, handler: MessageHandler, flexible: bool
+) -> Callable[[Request], Payload | None]:
+    def handle(request: Request) -> Payload | None:
+        if request.size > LARGE_BYTES:
+            reading = request.decode_in_slices(api.request)
+            try:
+                next(reading)
+            except StopIteration as whole:  # large, and few elements
+                message = whole.value
+            else:
+                longest = Longest(broker.loop_cpu_ns)
+                work = _large(broker, request, reading, handler, flexible, longest)
+                broker.spawn(Metered(work, longest), request)
+                return None
+        else:
+            message = request.decode(api.request)
+        result = handler(broker, request, message)
+        if isinstance(result, Message):
+            charge(request, result)
+            out = response_header(request, flexible)
+            writing = _write(result, request.api_version, out)
+            if writing is None:
+                return out
+            broker.spawn(_write_rest(broker, request, writing, out), request)
+        elif result is not None:
+            broker.spawn(_answer_later(broker, request, result, flexible), request)
+        return None
+
+    return handle
+
+
+def _write(message: Message, version: int, out: bytearray) -> Generator[None, None, None] | None:
+    """Write an answer; of a large one the beginning, and the generator goes on."""
+    writing = codec.write_in_slices(message, version, out)
+    for _ in range(SLICES_AT_ONCE):
+        try:
+            next(writing)
+        except StopIteration:
+            return None
+    return writing
+
+
+async def _write_rest(
+    broker: Broker, request: Request, writing: Generator[None, None, None], out: bytearray
+) -> None:
+    pieces: list[Buffer | Span] = []
+    await broker.slices.run(_cut(writing, out, pieces))
+    request.respond(broker.gate(request).made(request, [*pieces, out]))
+
+
+def _cut(
+    writing: Generator[None, None, None], out: bytearray, pieces: list[Buffer | Span]
+) -> Generator[None, None, None]:
+    """Take out what is written again and again: a buffer of megabytes takes long to grow."""
+    for _ in writing:
+        if len(out) >= PIECE_BYTES:
+            pieces.append(bytes(out))
+            out.clear()
+        yield
+
+
+def _repeated_entry(
+    broker: Broker, api: Api, version: int, long_way: Callable[[Request], Payload | None]
+) -> Callable[[Request], Payload | None]:
+    """An entry with a short way for requests that say what an earlier one has said."""
+    from barnabas.server.coordinators.fast_path import shortcut
+
+    short = shortcut(broker, api.key, version)
+
+    def handle(request: Request) -> Payload | None:
+        request.connection.outbox.give_way()
+        if request.size > LARGE_BYTES:
+            return long_way(request)
+        if short.take(request):
+            return None
+        short.learn(request.decode(api.request))
+        return long_way(request)
+
+    return handle
+
+
+def _crowded_entry(
+    broker: Broker, long_way: Callable[[Request], Payload | None]
+) -> Callable[[Request], Payload | None]:
+    """An entry for requests of which very many come at once: a few begin in each turn of the loop."""
+
+    def handle(request: Request) -> Payload | None:
+        if request.size > LARGE_BYTES:
+            return long_way(request)
+        work, meter = partial(begin, request, request.view), request.connection.outbox.meter
+        broker.crowd.add(work if meter is None else partial(meter.run, work))
+        return None
+
+    def begin(request: Request, view: memoryview) -> None:
+        request.began_ns = request.left_ns = broker.clock.monotonic_ns()
+        request.view = view  # it has forgotten its frame while it waited
+        try:
+            payload = long_way(request)
+            request.forget_frame()
+            if payload is not None:
+                request.respond(payload)
+        except ProtocolError as error:
+            request.close(str(error))
+        except Exception:
+            log.exception("a bug of ours: a request failed")
+            request.close("internal error")
+        now_ns = broker.clock.monotonic_ns()
+        request.left_ns = request.answered_ns if request.settled else now_ns
+
+    return handle
+
+
+def charge(request: Request, response: Any) -> None:
+    """Charge for an answer, and let it tell for how long its client is throttled. Not for the
+    answers of Produce and Fetch."""
+    quotas = request.connection.quotas
+    if not quotas.active:
+        return
+    own_ms = getattr(response, "throttle_time_ms", 0)  # a few have no such field
+    exempt = API[request.api_key].internal
+    throttle_ms = quotas.answered(request, own_ms, exempt=exempt)
+    if throttle_ms > own_ms:
+        response.throttle_time_ms = throttle_ms
+
+
+async def read_large(
+    broker: Broker, request: Request, reading: Generator[None, None, M]
+) -> M | None:
+    """Read a large request, when its client may have one; None: it makes no sense and is closed."""
+    size = request.size
+    broker.memory.hold(size)
+    try:
+        await broker.slices.rest(request.connection.peer[0])
+        return await broker.slices.run(reading)
+    except ProtocolError as error:
+        request.close(str(error))
+        return None
+    finally:
+        reading.close()
+        broker.memory.release(size)
+
+
+async def _large(
+    broker: Broker,
+    request: Request,
+    reading: Generator[None, None, Message],
+    handler: MessageHandler,
+    flexible: bool,
+    longest: Longest,
+) -> None:
+    """A request that may have many elements: nobody waits for more than a slice of it."""
+    message = await read_large(broker, request, reading)
+    if message is None:
+        return
+    held: list[object] = []
+    await broker.slices.hold(message, held)
+    try:
+        pending = _carry_out(broker, request, message, handler, longest)
+        del message
+        await _answer(broker, request, pending, flexible, held)
+        await broker.slices.free(held)
+    finally:
+        broker.gate(request).end(request)
+
+
+async def _carry_out(
+    broker: Broker, request: Request, message: Message, handler: MessageHandler, longest: Longest
+) -> Message | None:
+    address = request.connection.peer[0]
+    result = handler(broker, request, message)
+    response = result if result is None or isinstance(result, Message) else await result
+    broker.slices.held(address, longest)
+    return response
+
+
+async def _answer_later(
+    broker: Broker, request: Request, pending: Coroutine[Any, Any, Message | None], flexible: bool
+) -> None:
+    held: list[object] = []
+    try:
+        await _answer(broker, request, pending, flexible, held)
+        if held:
+            await broker.slices.free(held)
+    finally:
+        broker.gate(request).end(request)
+
+
+async def _answer(
+    broker: Broker,
+    request: Request,
+    pending: Coroutine[Any, Any, Message | None],
+    flexible: bool,
+    held: list[object],
+) -> None:
+    try:
+        response = await pending
+        if response is not None:
+            charge(request, response)
+            await send(broker, request, response, flexible, held)
+    except ProtocolError as error:
+        request.close(str(error))
+
+
+async def send(
+    broker: Broker,
+    request: Request,
+    response: Message,
+    flexible: bool,
+    held: list[object] | None = None,
+) -> None:
+    """Write an answer, a large one in slices, and hand it in. `held` gets its elements, to be freed the
+    same way."""
+    out = response_header(request, flexible)
+    writing = _write(response, request.api_version, out)
+    if writing is None:
+        request.respond([out] if len(out) > PIECE_BYTES else out)  # a list counts as unsent
+    else:
+        if held is not None:
+            await broker.slices.hold(response, held)
+        await _write_rest(broker, request, writing, out)
+
+
+def unsupported_api_versions(broker: Broker) -> Entry:
+    """An unknown ApiVersions version is answered in version 0, with the range we know (KIP-511)."""
+    from barnabas.wire.messages.api_versions_response import ApiVersion, ApiVersionsResponse
+
+    api = API[API_VERSIONS]
+
+    def handle(request: Request) -> Payload | None:
+        message = ApiVersionsResponse(
+            error_code=ErrorCode.UNSUPPORTED_VERSION,
+            api_keys=[ApiVersion(api.key, api.advertised_min, api.max_version)],
+        )
+        out = bytearray(_CORRELATION.pack(request.correlation_id))
+        codec.writer(ApiVersionsResponse, 0)(message, out)
+        return out
+
+    return Entry(handle, flexible=False, times=broker.recorder.of(API_VERSIONS))
+
+
+def error_text(error: KafkaError) -> str:
+    """The text for an `error_message` field."""
+    return error.message or error.code.name

@@ -1,0 +1,153 @@
+"""Requests that only read: whichever turns out large is answered through `large_answers.py`.
+
+No handler has to ask for that. It runs at once, and what it takes through `Slices` is counted, as are the
+elements and bytes of its answer. Beyond a small allowance it needs the gate. If that is not free, all that
+it has made is thrown away; the request waits as the bytes that it came as, and the handler runs again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from barnabas.metadata.steps import paced
+from barnabas.server.handlers import QUESTIONS
+from barnabas.server.requests.dispatch import MessageHandler, charge, response_header, send
+from barnabas.server.scheduling.meter import Longest, Metered
+from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.wire import codec
+from barnabas.wire.apis import API
+from barnabas.wire.errors import ProtocolError
+from barnabas.wire.limits import SLICE
+from barnabas.wire.message import Message
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Payload, Request
+
+#: What a handler may go through, and an answer may have, without the gate.
+SMALL_ELEMENTS: Final = 512
+SMALL_BYTES: Final = 32 * 1024
+
+
+class _MustWait(Exception):
+    """The answer is large, and the gate is not free."""
+
+
+def gated_entry(
+    broker: Broker, handler: MessageHandler, plain: Callable[[Request], Payload | None]
+) -> Callable[[Request], Payload | None]:
+    """An entry whose large answers take turns. What must not run twice goes the `plain` way, unless its
+    frame is large: that waits before it is decoded."""
+
+    def handle(request: Request) -> Payload | None:
+        if request.size <= LARGE_BYTES and request.api_key not in QUESTIONS:
+            return plain(request)
+        question = _Question(broker, request, handler)
+        broker.spawn(Metered(question.answer(), question.longest), request)
+        return None
+
+    return handle
+
+
+class _Question:
+    def __init__(self, broker: Broker, request: Request, handler: MessageHandler) -> None:
+        self._broker = broker
+        self._request = request
+        self._handler = handler
+        self._view = request.view  # a request that waits forgets its frame
+        self._api = API[request.api_key]
+        self._flexible = request.api_version >= self._api.flexible
+        self._gate = broker.gate(request)
+        self._left = SMALL_ELEMENTS
+        self._held: list[object] = []
+        self.longest = Longest(broker.loop_cpu_ns)
+
+    async def answer(self) -> None:
+        request, slices = self._request, self._broker.slices
+        try:
+            if not (request.size <= LARGE_BYTES and await self._try_now()):
+                request.connection.outbox.give_way()
+                await self._in_turn()
+            if self._held:
+                await slices.free(self._held)
+        except ProtocolError as error:
+            request.close(str(error))
+        finally:
+            self._gate.end(request)
+
+    async def _try_now(self) -> bool:
+        """Whether it is dealt with."""
+        broker, request = self._broker, self._request
+        if self._gate.busy:  # many may be trying: a few in each turn of the loop
+            turn = asyncio.Event()
+            broker.crowd.add(turn.set)
+            await turn.wait()
+        with suppress(_MustWait):
+            with broker.slices.watched(self._count):
+                response = await self._carry_out()
+            if response is None:
+                return True
+            out = self._write_small(response)
+            if out is None:
+                self._claim()
+                await send(broker, request, response, self._flexible, self._held)
+            else:
+                request.respond(out)
+            return True
+        return False
+
+    async def _in_turn(self) -> None:
+        broker, request = self._broker, self._request
+        large = request.size > LARGE_BYTES
+        address = request.connection.peer[0]
+        if large:
+            broker.memory.hold(request.size)
+            try:
+                await broker.slices.rest(address)
+            finally:
+                broker.memory.release(request.size)
+        if not await self._gate.begin(request, None):
+            return
+        response = await self._carry_out()
+        if large:
+            broker.slices.held(address, self.longest)
+        if response is not None:
+            await send(broker, request, response, self._flexible, self._held)
+
+    async def _carry_out(self) -> Message | None:
+        broker, request = self._broker, self._request
+        request.view = self._view
+        if request.size > LARGE_BYTES:
+            message = await broker.slices.run(request.decode_in_slices(self._api.request))
+            request.forget_frame()
+            self._view = request.view
+            await broker.slices.hold(message, self._held)
+        elif request.size > SMALL_ELEMENTS:  # an element may have a single byte
+            message = await paced(request.decode_in_slices(self._api.request), broker.slices.run)
+        else:
+            message = request.decode(self._api.request)
+        result = self._handler(broker, request, message)
+        response = result if result is None or isinstance(result, Message) else await result
+        if response is not None:
+            charge(request, response)
+        return response
+
+    def _write_small(self, response: Message) -> bytearray | None:
+        out = response_header(self._request, self._flexible)
+        writing = codec.write_in_slices(response, self._request.api_version, out)
+        for pauses, _ in enumerate(writing):
+            if pauses * SLICE >= SMALL_ELEMENTS or len(out) > SMALL_BYTES:
+                return None
+        return out if len(out) <= SMALL_BYTES else None
+
+    def _count(self, elements: int) -> None:
+        self._left -= elements
+        if self._left < 0:
+            self._claim()
+
+    def _claim(self) -> None:
+        if not self._gate.claim(self._request):
+            raise _MustWait

@@ -1,0 +1,1 @@
+"""The node's log directories: formatting, locking, disk space, the log cleaner."""

@@ -1,0 +1,267 @@
+"""Faults on demand: requests that a test broker refuses, drops or answers late, leaders that move.
+
+A fault takes the place of the API's entries in the dispatch table, and gives it back when it is
+spent: a broker without faults works as if this module did not exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Coroutine, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+
+from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.requests.dispatch import Entry, encode_response, lazy_entry
+from barnabas.server.requests.request import Payload, Request
+from barnabas.testing.faults.late import answer_later
+from barnabas.testing.faults.refusals import can_refuse, refusal
+from barnabas.testing.faults.views import view
+from barnabas.wire.apis import API, Api
+from barnabas.wire.errors import ErrorCode, ProtocolError
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.node import Node
+    from barnabas.testing.faults.leaders import Leaders
+
+T = TypeVar("T")
+Table = dict[tuple[int, int], Entry]
+Partition = tuple[str, int]
+Act = Callable[["_Fault", Entry, Request], Payload | None]
+
+BY_PARTITION: Final = ("Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DeleteRecords")
+"""APIs that are refused by partition: they all look for one in the same way."""
+SESSION_ERRORS: Final = (
+    ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+    ErrorCode.INVALID_FETCH_SESSION_EPOCH,
+    ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
+)
+"""Of a Fetch as a whole."""
+
+
+class Call(Protocol):
+    """Runs a coroutine function on the node's loop, and waits for its result."""
+
+    def __call__(self, work: Callable[[Node], Coroutine[Any, Any, T]], /) -> T: ...
+
+
+class Faults:
+    """The faults of a broker; a restart ends them. One at a time per API: a new one replaces it.
+
+    APIs go by their names in the protocol, `Heartbeat` for one.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._set: dict[int, _Fault] = {}
+        self._node: Node | None = None
+        self._leaders: Leaders | None = None
+
+    def fail(
+        self,
+        api: str,
+        error: ErrorCode,
+        *,
+        times: int = 1,
+        partitions: Collection[Partition] | None = None,
+    ) -> None:
+        """The next `times` requests are not carried out, and get the error.
+
+        APIs of `BY_PARTITION` say it of each partition; with `partitions`, pairs of topic and
+        number, of these alone: the request's others are served, and a request without any of them
+        does not count. Answers that have no error of their own (OffsetCommit, CreateTopics, ...) say
+        it of each partition, topic, group or resource that they were asked for. Raises ValueError
+        when there is no such API, `times` is not positive, or its answers can't say such an error.
+        """
+        found = _api(api)
+        if api in BY_PARTITION and error not in SESSION_ERRORS:
+            chosen = None if partitions is None else frozenset(partitions)
+            self._put(found, partial(self._refuse_partitions, found, error, chosen), times)
+            return
+        if partitions is not None:
+            raise ValueError(f"{api} does not fail by partition")
+        if not can_refuse(found):
+            raise ValueError(f"answers of {api} have no place for an error of the request")
+        self._put(found, partial(_refuse, found, error), times)
+
+    def drop(self, api: str, *, times: int = 1) -> None:
+        """The next `times` requests are not carried out: their connections are closed.
+
+        Raises ValueError when there is no such API or `times` is not positive.
+        """
+        self._put(_api(api), _drop, times)
+
+    def delay(self, api: str, seconds: float, *, times: int = 1) -> None:
+        """The next `times` requests are carried out at once, and answered `seconds` later: by the
+        machine's clock, as clients wait for an answer. What is behind them on a connection waits.
+
+        Raises ValueError when there is no such API, `times` is not positive or `seconds` negative.
+        """
+        if seconds < 0:
+            raise ValueError(f"seconds is {seconds}, must not be negative")
+        self._put(_api(api), partial(self._delay, round(seconds * 1000)), times)
+
+    def move_leader(self, topic: str, partition: int = 0) -> int:
+        """Let another node lead the partition, in a new leader epoch; returns the node's id.
+
+        There are two nodes from the first move on: this one, and itself at a second port. Whoever
+        does not lead answers NOT_LEADER_OR_FOLLOWER. Groups and transactions stay where they are.
+        Raises `KafkaError` (UNKNOWN_TOPIC_OR_PARTITION), ValueError for an internal topic.
+        """
+        if topic in INTERNAL_TOPICS:
+            raise ValueError(f"{topic} does not move: its coordinators stay where they are")
+
+        async def move(node: Node) -> int:
+            leaders = self._leaders or await self._take_seats(node)
+            return await leaders.move(topic, partition)
+
+        return self._call(move)
+
+    def clear(self) -> None:
+        """End all faults, and let the node lead everything; harmless without any."""
+        if self._set or self._leaders is not None:
+            self._call(self._clear)
+
+    async def _clear(self, node: Node) -> None:
+        del node
+        for fault in self._set.values():
+            fault.end()
+        self._set.clear()
+        if self._leaders is not None:
+            await self._leaders.end()
+
+    def _put(self, api: Api, act: Act, times: int) -> None:
+        if times < 1:
+            raise ValueError(f"times is {times}, must be positive")
+
+        async def put(node: Node) -> None:
+            self._node = node
+            old = self._set.pop(api.key, None)
+            if old is not None:
+                old.end()
+            fault = self._set[api.key] = _Fault(api, act, times)
+            fault.begin(node.listeners)
+
+        self._call(put)
+
+    async def _take_seats(self, node: Node) -> Leaders:
+        """From now on handlers are told that there are two nodes."""
+        from barnabas.testing.faults.leaders import Leaders
+
+        leaders = Leaders(node)
+        await leaders.open()
+        for fault in self._set.values():
+            fault.end()
+        for context in node.listeners:
+            leaders.seat_handlers(context)
+        for fault in self._set.values():
+            fault.begin(node.listeners)
+        self._leaders = leaders
+        return leaders
+
+    # -- what a fault does -----------------------------------------------------------------------
+
+    def _delay(self, ms: int, fault: _Fault, entry: Entry, request: Request) -> Payload | None:
+        fault.spend()
+        later = self._broker_at(request).wait_for_peer
+        return answer_later(entry, partial(later, ms), request)
+
+    def _refuse_partitions(
+        self,
+        api: Api,
+        error: ErrorCode,
+        chosen: frozenset[Partition] | None,
+        fault: _Fault,
+        entry: Entry,
+        request: Request,
+    ) -> Payload | None:
+        counted = False
+
+        def refuse(topic: str, index: int) -> ErrorCode:
+            nonlocal counted
+            if chosen is not None and (topic, index) not in chosen:
+                return ErrorCode.NONE
+            if not counted:
+                if fault.over:  # while this request waited
+                    return ErrorCode.NONE
+                counted = True
+                fault.spend()
+            return error
+
+        broker = self._broker_at(request)
+        if api.name == "Fetch":
+            _look_again(broker)
+        return lazy_entry(view(broker, refuse), api, entry.flexible).handle(request)
+
+    def _broker_at(self, request: Request) -> Broker:
+        assert self._node is not None
+        if self._leaders is not None:
+            return self._leaders.at(request.connection.listener_name)
+        return self._node.broker
+
+
+class _Fault:
+    """What stands in for an API's entries until it is spent."""
+
+    def __init__(self, api: Api, act: Act, times: int) -> None:
+        self._api = api
+        self._act = act
+        self._left = times
+        self._replaced: list[tuple[Table, tuple[int, int], Entry, Entry]] = []
+
+    @property
+    def over(self) -> bool:
+        """Whether it is spent, or was ended."""
+        return not self._replaced
+
+    def begin(self, listeners: Sequence[ListenerContext]) -> None:
+        """Take the place of the entries; harmless when it is spent."""
+        if not self._left:
+            return
+        for table in [each.table for each in listeners]:
+            for at in [at for at in table if at[0] == self._api.key]:
+                real = table[at]
+                handle = partial(self._act, self, real)
+                table[at] = stand_in = Entry(handle, real.flexible, real.times)
+                self._replaced.append((table, at, real, stand_in))
+
+    def spend(self) -> None:
+        """One request has met it."""
+        self._left -= 1
+        if not self._left:
+            self.end()
+
+    def end(self) -> None:
+        """Give the entries back; harmless when that was done."""
+        for table, at, real, stand_in in self._replaced:
+            real.count += stand_in.count
+            table[at] = real
+        self._replaced.clear()
+
+
+def _api(name: str) -> Api:
+    for api in API.values():
+        if api.name == name:
+            return api
+    raise ValueError(f"there is no API {name!r}")
+
+
+def _refuse(api: Api, error: ErrorCode, fault: _Fault, entry: Entry, request: Request) -> Payload:
+    fault.spend()
+    answer = refusal(api, request.api_version, request.decode(api.request), error)
+    return encode_response(request, answer, entry.flexible)
+
+
+def _drop(fault: _Fault, entry: Entry, request: Request) -> Payload:
+    del entry, request
+    fault.spend()
+    raise ProtocolError("a fault of the test")
+
+
+def _look_again(broker: Broker) -> None:
+    """Fetch sessions know their partitions: let them ask for them anew."""
+    for session in list(broker.sessions):
+        for key in list(session.partitions):
+            session.bind(key, None)
+            session.notify(key)
