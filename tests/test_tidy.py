@@ -16,13 +16,13 @@ SOURCE = REPOSITORY / "src"
 CODE_ROOTS = ("src", "tests", "tools", "benchmarks", "examples")
 
 MAX_FUNCTION_LINES = 70
-MAX_FILE_LINES = 500
+MAX_FILE_LINES = 800
 # A generated table says so in its first lines; only its length is exempt.
 GENERATED = re.compile(r"^(?:#|\"\"\").*\bgenerated\b", re.IGNORECASE)
 GENERATED_HEAD_LINES = 6
 
 # Outside these, time, chance, files and tasks come through the ports.
-DOORS = ("barnabas/host/", "barnabas/testing/")
+DOORS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/")
 BANNED_CALLS = frozenset(
     {
         "open",

@@ -126,6 +126,9 @@ compile_java
 install_python_clients
 build_go_clients
 install_node_clients
+for area in tests/interop/*/setup.sh; do
+  [ ! -e "$area" ] || KAFKA_HOME=$kafka_home bash "$area"
+done
 
 for tool in kcat ip strace cc java javac go node npm; do have "$tool" || missing+=("$tool"); done
 [ -e /usr/include/librdkafka/rdkafka.h ] || missing+=("librdkafka's headers")
