@@ -1,0 +1,30 @@
+"""The settings that a task's processing depends on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from barnabas.topology.errors import ErrorHandler, log_and_fail
+
+TimestampExtractor: TypeAlias = Callable[[Any, Any, int], int]
+"""(key, value, the record's own timestamp) to milliseconds. A negative result drops the record."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskConfig:
+    """Kafka's settings of the same names, with underscores for dots."""
+
+    default_key_serde: Any = None
+    """None: bytes."""
+    default_value_serde: Any = None
+    default_timestamp_extractor: TimestampExtractor | None = None
+    deserialization_exception_handler: ErrorHandler = log_and_fail
+    processing_exception_handler: ErrorHandler = log_and_fail
+    production_exception_handler: ErrorHandler = log_and_fail
+    errors_dead_letter_queue_topic_name: str | None = None
+    statestore_cache_max_bytes: int = 10 * 1024 * 1024
+    """For this task. 0 turns caching off, so that every update is forwarded."""
+    window_idle_close_ms: int | None = None
+    """After this long without input, stream time follows the wall clock. None: it never does."""

@@ -1,0 +1,90 @@
+"""Errors of a topology, and the handlers that decide whether a bad record stops it."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from typing import TypeAlias
+
+from barnabas.records.record import Headers
+
+
+class StreamsError(Exception):
+    """The base of the errors of Streams."""
+
+
+class TopologyError(StreamsError):
+    """The topology is invalid, or does not fit its topics."""
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorContext:
+    """The source record during which an error was raised.
+
+    A punctuator and a cache flush have none: the topic is None, partition and offset are -1.
+    """
+
+    task_id: str
+    node: str | None
+    topic: str | None
+    partition: int
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: Headers
+
+    def __str__(self) -> str:
+        if self.topic is None:
+            return f"task {self.task_id}, outside any input record"
+        return f"topic {self.topic!r}, partition {self.partition}, offset {self.offset}"
+
+
+class RecordError(StreamsError):
+    """A record stopped its task. `__cause__` is the original exception, with its traceback."""
+
+    def __init__(self, message: str, context: ErrorContext) -> None:
+        super().__init__(message, context)
+        self.context = context
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class Response(Enum):
+    """What an error handler decides."""
+
+    RESUME = "resume"
+    FAIL = "fail"
+
+
+ErrorHandler: TypeAlias = Callable[[ErrorContext, Exception], Response]
+
+
+def log_and_fail(_context: ErrorContext, _error: Exception) -> Response:
+    """The default handler: stop."""
+    return Response.FAIL
+
+
+def log_and_continue(_context: ErrorContext, _error: Exception) -> Response:
+    """Skip the record."""
+    return Response.RESUME
+
+
+def dead_letter_headers(context: ErrorContext, error: Exception) -> Headers:
+    """The record's own headers, then those that Java adds to a dead letter."""
+    kind = type(error)
+    added = {
+        "exception": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),
+        "message": str(error)[:2_000],
+        "stacktrace": "".join(traceback.format_exception(error))[-16_000:],
+        "topic": context.topic,
+        "partition": str(context.partition),
+        "offset": str(context.offset),
+    }
+    return context.headers + tuple(
+        (f"__streams.errors.{name}", None if text is None else text.encode(errors="replace"))
+        for name, text in added.items()
+    )

@@ -1,0 +1,1 @@
+"""What each DSL operator does to a record."""

@@ -1,0 +1,1 @@
+"""Typed state stores over an ordered byte backend."""
