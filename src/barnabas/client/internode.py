@@ -1,0 +1,180 @@
+"""Outgoing connections from one node to another: Raft, the controller channel, replica fetchers."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from barnabas.client.backoff import backoff_ms
+from barnabas.client.config import ClientConfig
+from barnabas.client.connection import Connection
+from barnabas.client.errors import CannotConnect, ConnectionLost
+from barnabas.ports import Ports, Transport
+from barnabas.wire.message import Message
+
+if TYPE_CHECKING:
+    from barnabas.config.broker import BrokerConfig
+
+Response = TypeVar("Response", bound=Message)
+
+#: Shorter than a client's: a node that is back must be found within a fraction of a failover.
+RECONNECT_MS: Final = 20
+RECONNECT_MAX_MS: Final = 250
+PROBE_INTERVAL_MS: Final = 25
+PROBE_TIMEOUT_S: Final = 1.0
+
+
+class Refused(CannotConnect):
+    """The host is up, and nothing listens on the port."""
+
+
+class Connector:
+    """Opens every connection that a node makes to other nodes."""
+
+    def __init__(self, ports: Ports, config: BrokerConfig) -> None:
+        self.ports = ports
+        self._config = config
+
+    def peer(self, listener: str, host: str, port: int, *, purpose: str) -> Peer:
+        """A connection to a listener of another node, opened at its first use.
+
+        `purpose` goes into the client id, which the other node logs.
+        """
+        return Peer(self, listener, host, port, purpose)
+
+    async def open(self, listener: str, host: str, port: int, purpose: str) -> Connection:
+        """Connect and agree on versions. Raises `CannotConnect`, or its subclass `Refused`."""
+        try:
+            settings = self._client_config(listener, purpose)
+            return await Connection.open(self.ports, settings, host, port)
+        except CannotConnect as error:
+            if isinstance(error.__cause__, ConnectionRefusedError):
+                raise Refused(str(error)) from error
+            raise
+
+    def _client_config(self, listener: str, purpose: str) -> ClientConfig:
+        del listener  # every listener is PLAINTEXT
+        config = self._config
+        return ClientConfig(
+            client_id=f"{purpose}-{config.node_id}",
+            request_timeout_ms=config.get_int("request.timeout.ms"),
+            socket_connection_setup_timeout_ms=config.get_int("socket.connection.setup.timeout.ms"),
+        )
+
+    async def probe(self, host: str, port: int) -> bool | None:
+        """True if the port accepts a connection, False if it refuses, None if neither is heard."""
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                await self.ports.network.connect(host, port, _HangUp)
+        except ConnectionRefusedError:
+            return False
+        except (OSError, ValueError, OverflowError):
+            return None
+        return True
+
+    async def refuses(self, host: str, port: int, within_ms: int = 200) -> bool:
+        """Whether the port refuses a connection within `within_ms`: its process is gone.
+
+        The port of a process that was just killed may accept a little longer.
+        """
+        clock = self.ports.clock
+        until_ms = clock.monotonic_ms() + within_ms
+        while await self.probe(host, port) is not False:
+            if clock.monotonic_ms() >= until_ms:
+                return False
+            await clock.sleep(PROBE_INTERVAL_MS)
+        return True
+
+
+class Peer:
+    """One connection to one listener of another node, opened again with back-off after it is lost.
+
+    Responses come in the order of the requests, so requests that may wait need a peer of their own.
+    """
+
+    def __init__(
+        self, connector: Connector, listener: str, host: str, port: int, purpose: str
+    ) -> None:
+        self.listener = listener
+        self.address = (host, port)
+        self._connector = connector
+        self._purpose = purpose
+        self._connection: Connection | None = None
+        self._connecting = asyncio.Lock()
+        self._failures = 0
+        self._not_before_ms = 0
+        self._closed = False
+
+    async def connect(self) -> Connection:
+        """The open connection, after one attempt if there is none. Raises `ClientError`."""
+        async with self._connecting:
+            if not self._closed and (self._connection is None or self._connection.closed):
+                self._connection = await self._open()
+            if self._closed or self._connection is None:
+                self.close()
+                raise ConnectionLost("the connection was closed")
+            return self._connection
+
+    async def _open(self) -> Connection:
+        ports = self._connector.ports
+        if (left_ms := self._not_before_ms - ports.clock.monotonic_ms()) > 0:
+            await ports.clock.sleep(left_ms)
+        try:
+            connection = await self._connector.open(self.listener, *self.address, self._purpose)
+        except CannotConnect:
+            pause = backoff_ms(self._failures, RECONNECT_MS, RECONNECT_MAX_MS, ports.random.below)
+            self._failures += 1
+            self._not_before_ms = ports.clock.monotonic_ms() + pause
+            raise
+        self._failures = 0
+        return connection
+
+    async def request(
+        self,
+        request: Message,
+        response: type[Response],
+        *,
+        timeout_ms: int | None = None,
+        version: int | None = None,
+    ) -> Response:
+        """Send once and wait; `timeout_ms` does not include connecting.
+
+        Raises `ClientError` (`CannotConnect`, `ConnectionLost`, `RequestTimedOut`) and
+        `UnsupportedVersion`.
+        """
+        connection = self._connection
+        if connection is None or connection.closed:
+            connection = await self.connect()
+        return await connection.request(request, response, timeout_ms=timeout_ms, version=version)
+
+    def close(self) -> None:
+        """Close for good; outstanding requests fail."""
+        self._closed = True
+        if self._connection is not None:
+            self._connection.close()
+
+
+class _HangUp:
+    """A `ports.StreamProtocol` that closes its connection at once."""
+
+    def connection_made(self, transport: Transport) -> None:
+        transport.close()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        del sizehint
+        return memoryview(bytearray(64))
+
+    def buffer_updated(self, nbytes: int) -> None:
+        del nbytes
+
+    def eof_received(self) -> None:
+        return
+
+    def connection_lost(self, error: BaseException | None) -> None:
+        del error
+
+    def pause_writing(self) -> None:
+        return
+
+    def resume_writing(self) -> None:
+        return
