@@ -63,8 +63,8 @@ BUGS = (
         "a cooperative member joins before it has given up",
         "It tells the leader that partitions are free on which its application still works.",
         "client/membership/classic.py",
-        "resting = self.phase in (Phase.IDLE, Phase.STABLE) and not self._going",
-        "resting = self.phase in (Phase.IDLE, Phase.STABLE)",
+        "return super()._resting and not self._going",
+        "return super()._resting",
         (CLASSIC + "test_it_gives_up_what_moves_and_joins_again",),
     ),
     Bug(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Coroutine
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, TypeVar
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
@@ -34,12 +35,14 @@ from barnabas.client.membership.events import (
     Tick,
     Topics,
 )
+from barnabas.client.membership.join_sync import JoinSyncMember
 from barnabas.client.timeout import within
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
 Core = ClassicMember | ConsumerMember
+CoreT = TypeVar("CoreT", bound=JoinSyncMember | ConsumerMember)
 _PART_OF_LIFE = frozenset({ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
 
 
@@ -68,23 +71,28 @@ class Owner(Protocol):
         """Membership has ended, for good."""
 
 
-class Member:
-    """The shell of a membership core."""
+class MemberShell(ABC, Generic[CoreT]):
+    """The shell of a membership core: its requests to the coordinator, and its timers."""
 
     def __init__(
-        self, cluster: Cluster, core: Core, coordinator: Coordinator, owner: Owner
+        self, cluster: Cluster, core: CoreT, coordinator: Coordinator
     ) -> None:
         self.core = core
         self._cluster = cluster
         self._clock = cluster.ports.clock
         self._coordinator = coordinator
-        self._owner = owner
         self._events: deque[Event] = deque()
         self._stepping = False
         self._timer: Timer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._changes: asyncio.Queue[Assign | Revoke | Lose] = asyncio.Queue()
-        self._spawn(self._work())
+
+    @abstractmethod
+    def _carry_out(self, effect: Effect) -> None:
+        """Carry out an effect that is not about the coordinator."""
+
+    @abstractmethod
+    def _end(self, error: Exception) -> None:
+        """Membership has ended, for good."""
 
     def feed(self, event: Event) -> None:
         """Something happened."""
@@ -96,13 +104,14 @@ class Member:
             while self._events:
                 for effect in self.core.step(self._events.popleft(), self._clock.monotonic_ms()):
                     self._do(effect)
+        except Exception as error:  # a custom assignor's: the group cannot go on with this member
+            self._events.clear()
+            self._end(error)
+            self._spawn(self.leave(stay=False))
         finally:
             self._stepping = False
         self._arm()
 
-    def look(self) -> None:
-        """The metadata of topics is new."""
-        self.feed(self._topics())
 
     async def leave(self, *, stay: bool) -> None:
         """Leave the group; the request is sent, and its answer awaited for a moment."""
@@ -116,13 +125,6 @@ class Member:
                 except (ClientError, KafkaError):
                     break  # the session will run out
 
-    async def idle(self, timeout_ms: int) -> None:
-        """Until the owner was told of all changes, or time is up."""
-        try:
-            async with within(self._clock, timeout_ms):
-                await self._changes.join()
-        except TimeoutError:
-            pass
 
     async def close(self) -> None:
         """End all that runs."""
@@ -152,7 +154,9 @@ class Member:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if isinstance(error, Exception):  # nobody foresaw it: better told than stuck
-            self._owner.ended(error)
+            self._end(error)
+
+
 
     def _do(self, effect: Effect) -> None:
         match effect:
@@ -160,36 +164,10 @@ class Member:
                 self._send(effect)
             case FindCoordinator(after_ms):
                 self._spawn(self._find(after_ms))
-            case Describe(topics, ids):
-                self._spawn(self._describe(topics, ids))
-            case Assign():
-                self._changes.put_nowait(effect)
-            case Revoke(partitions):
-                self._owner.closing(partitions)
-                self._changes.put_nowait(effect)
-            case Lose(partitions):
-                self._owner.losing(partitions)
-                self._changes.put_nowait(effect)
             case Fail(error):
-                self._owner.ended(error)
-
-    async def _work(self) -> None:
-        """Tell the owner of changes, one after the other."""
-        while True:
-            change = await self._changes.get()
-            try:
-                match change:
-                    case Assign(partitions):
-                        await self._owner.assign(partitions)
-                    case Revoke(partitions):
-                        await self._owner.revoke(partitions)
-                    case Lose(partitions):
-                        await self._owner.lose(partitions)
-            except (ClientError, KafkaError) as error:
-                self._owner.failed(error)
-            if isinstance(change, Revoke):
-                self.feed(Released())
-            self._changes.task_done()
+                self._end(error)
+            case _:
+                self._carry_out(effect)
 
     # -- requests --
 
@@ -260,7 +238,63 @@ class Member:
         self._cluster.troubles.over(finding)
         self.feed(CoordinatorFound())
 
-    # -- topics --
+
+class Member(MemberShell[Core]):
+    """A consumer's membership."""
+
+    def __init__(
+        self, cluster: Cluster, core: Core, coordinator: Coordinator, owner: Owner
+    ) -> None:
+        super().__init__(cluster, core, coordinator)
+        self._owner = owner
+        self._changes: asyncio.Queue[Assign | Revoke | Lose] = asyncio.Queue()
+        self._spawn(self._work())
+
+    def look(self) -> None:
+        """The metadata of topics is new."""
+        self.feed(self._topics())
+
+    async def idle(self, timeout_ms: int) -> None:
+        """Until the owner was told of all changes, or time is up."""
+        try:
+            async with within(self._clock, timeout_ms):
+                await self._changes.join()
+        except TimeoutError:
+            pass
+
+    def _end(self, error: Exception) -> None:
+        self._owner.ended(error)
+
+    def _carry_out(self, effect: Effect) -> None:
+        match effect:
+            case Describe(topics, ids):
+                self._spawn(self._describe(topics, ids))
+            case Assign():
+                self._changes.put_nowait(effect)
+            case Revoke(partitions):
+                self._owner.closing(partitions)
+                self._changes.put_nowait(effect)
+            case Lose(partitions):
+                self._owner.losing(partitions)
+                self._changes.put_nowait(effect)
+
+    async def _work(self) -> None:
+        """Tell the owner of changes, one after the other."""
+        while True:
+            change = await self._changes.get()
+            try:
+                match change:
+                    case Assign(partitions):
+                        await self._owner.assign(partitions)
+                    case Revoke(partitions):
+                        await self._owner.revoke(partitions)
+                    case Lose(partitions):
+                        await self._owner.lose(partitions)
+            except (ClientError, KafkaError) as error:
+                self._owner.failed(error)
+            if isinstance(change, Revoke):
+                self.feed(Released())
+            self._changes.task_done()
 
     def _topics(self) -> Topics:
         states = self._cluster.metadata.topics.values()
@@ -282,3 +316,4 @@ class Member:
                     return
             await self._clock.sleep(self._cluster.pause_ms(failures))
             failures += 1
+

@@ -6,18 +6,22 @@ names, user data and the rules of cooperative members are those of Kafka's Java 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from barnabas.client.fetching.core import TopicPartition
-from barnabas.client.membership.protocol import Subscription
+from barnabas.client.membership.protocol import MemberAssignment, Subscription
 from barnabas.client.membership.sticky import CooperativeSticky, Sticky
 
 Assignment = dict[str, list[TopicPartition]]
 
 
 class Assignor(Protocol):
-    """Divides partitions among the members of a group."""
+    """Divides partitions among the members of a group.
+
+    It may also have a method `on_assignment(assignment: MemberAssignment, generation: int)`, which
+    each member calls with its result. All methods run on the consumer's thread and must not block.
+    """
 
     @property
     def name(self) -> str:
@@ -32,7 +36,7 @@ class Assignor(Protocol):
 
     def assign(
         self, partitions: Mapping[str, int], members: Mapping[str, Subscription]
-    ) -> Assignment:
+    ) -> Mapping[str, Sequence[TopicPartition] | MemberAssignment]:
         """Partitions for each member id; `partitions` has the number of each topic that exists."""
 
 
@@ -106,3 +110,18 @@ class RoundRobin:
 ASSIGNORS: Mapping[str, Assignor] = {
     each.name: each for each in (Range(), RoundRobin(), Sticky(), CooperativeSticky())
 }
+
+
+def assignor_of(given: str | Assignor) -> Assignor:
+    """An entry of `partition.assignment.strategy`: a name or an assignor. Raises `ValueError`."""
+    if isinstance(given, str):
+        if given not in ASSIGNORS:
+            known = ", ".join(ASSIGNORS)
+            raise ValueError(f"partition.assignment.strategy: {given!r} is none of {known}")
+        return ASSIGNORS[given]
+    if isinstance(given, type):
+        raise ValueError(f"partition.assignment.strategy: give an instance of {given.__name__}")
+    for needed in ("name", "cooperative", "user_data", "assign"):
+        if not hasattr(given, needed):
+            raise ValueError(f"partition.assignment.strategy: {given!r} has no {needed!r}")
+    return given

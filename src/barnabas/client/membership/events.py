@@ -7,11 +7,12 @@ and `Describe` with `Topics`. Times are monotonic milliseconds.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
 from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.membership.assignors import Assignor
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 
@@ -86,6 +87,28 @@ class Leave:
     stay: bool
 
 
+@dataclass(frozen=True, slots=True)
+class Rejoin:
+    """The application wants a rebalance. Classic groups only."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """The answer to `Prepare`: protocol names with their metadata, the preferred one first."""
+
+    protocols: Sequence[tuple[str, bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class Computed:
+    """The answer to `Compute`: an assignment for each member id. None: it could not be made."""
+
+    generation: int
+    assignments: Mapping[str, bytes] | None
+
+
 Event: TypeAlias = (
     Subscribed
     | CoordinatorFound
@@ -97,6 +120,9 @@ Event: TypeAlias = (
     | Released
     | Tick
     | Leave
+    | Rejoin
+    | Prepared
+    | Computed
 )
 
 
@@ -155,7 +181,40 @@ class Fail:
     error: Exception
 
 
-Effect: TypeAlias = FindCoordinator | Send | Describe | Assign | Revoke | Lose | Fail
+@dataclass(frozen=True, slots=True)
+class Prepare:
+    """A rebalance begins: say what to join with (`Prepared`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Compute:
+    """This member leads the generation: work out everybody's assignment (`Computed`)."""
+
+    generation: int
+    protocol: str
+    leader_id: str
+    members: Mapping[str, bytes]
+    """The metadata that each member id joined with."""
+
+
+@dataclass(frozen=True, slots=True)
+class Synced:
+    """A rebalance is complete, and this is the member's assignment."""
+
+    generation: int
+    protocol: str
+    leader_id: str
+    member_id: str
+    assignment: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Evicted:
+    """The coordinator no longer knows the member's generation: others may have its work."""
+
+
+OpaqueEffect: TypeAlias = Prepare | Compute | Synced | Evicted
+Effect: TypeAlias = FindCoordinator | Send | Describe | Assign | Revoke | Lose | Fail | OpaqueEffect
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +227,7 @@ class GroupConfig:
     heartbeat_interval_ms: int = 3_000
     max_poll_interval_ms: int = 300_000
     """How long a rebalance waits for this member to give partitions up (the rebalance timeout)."""
-    partition_assignment_strategy: tuple[str, ...] = ("range", "cooperative-sticky")
+    partition_assignment_strategy: tuple[str | Assignor, ...] = ("range", "cooperative-sticky")
     group_remote_assignor: str | None = None
     client_rack: str | None = None
     request_timeout_ms: int = 30_000

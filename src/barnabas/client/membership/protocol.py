@@ -6,7 +6,7 @@ number; the user data of the sticky assignors is that of Kafka's Java client.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from struct import Struct
 from struct import error as StructError
@@ -36,6 +36,14 @@ class Subscription:
     rack: str | None = None
     instance_id: str | None = None
     """Travels in JoinGroup, not in the subscription."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberAssignment:
+    """One member's partitions, and what the leader's assignor tells the member's."""
+
+    partitions: Sequence[TopicPartition]
+    user_data: bytes | None = None
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
@@ -74,18 +82,27 @@ def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscrip
     )
 
 
-def encode_assignment(partitions: Iterable[TopicPartition]) -> bytes:
+def encode_assignment(partitions: Iterable[TopicPartition], user_data: bytes | None = None) -> bytes:
     """A member's share, as the leader hands it to SyncGroup."""
     message = assignments.ConsumerProtocolAssignment(
-        [assignments.TopicPartition(t, numbers) for t, numbers in by_topic(partitions).items()]
+        [assignments.TopicPartition(t, numbers) for t, numbers in by_topic(partitions).items()],
+        user_data,
     )
     return _VERSION.pack(_NEWEST) + encode(message, _NEWEST)
 
 
 def decode_assignment(data: bytes) -> frozenset[TopicPartition]:
-    """A member's share. Raises `ProtocolError`."""
+    """A member's partitions. Raises `ProtocolError`."""
+    return frozenset(decode_member_assignment(data).partitions)
+
+
+def decode_member_assignment(data: bytes) -> MemberAssignment:
+    """A member's partitions and user data. Raises `ProtocolError`."""
     message = decode(assignments.ConsumerProtocolAssignment, _version(data), data, 2)
-    return frozenset((t.topic, n) for t in message.assigned_partitions for n in t.partitions)
+    return MemberAssignment(
+        [(t.topic, n) for t in message.assigned_partitions for n in t.partitions],
+        None if message.user_data is None else bytes(message.user_data),
+    )
 
 
 def _version(data: bytes) -> int:

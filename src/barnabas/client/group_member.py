@@ -1,0 +1,104 @@
+"""Membership of a group with a protocol of the caller's own, as Streams and Connect have."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from barnabas.client.cluster import Cluster
+from barnabas.client.consumer.coordinator import Coordinator
+from barnabas.client.consumer.member import MemberShell
+from barnabas.client.errors import ClientError
+from barnabas.client.membership.events import (
+    Compute,
+    Computed,
+    Effect,
+    Evicted,
+    GroupConfig,
+    Leave,
+    OpaqueEffect,
+    Prepare,
+    Prepared,
+    Rejoin,
+    Synced,
+    Tick,
+)
+from barnabas.client.membership.opaque import OpaqueMember
+from barnabas.wire.errors import KafkaError
+
+
+class GroupProtocol(Protocol):
+    """The caller's side of a rebalance.
+
+    The async methods are called one at a time, in order, while heartbeats go on. Each has
+    `max_poll_interval_ms` before the group goes on without this member. An exception ends the
+    membership, except that `assign` is repeated in a new rebalance after a retriable one.
+    """
+
+    async def prepare(self) -> Sequence[tuple[str, bytes]]:
+        """Before each JoinGroup: the protocol names to offer, each with its metadata."""
+
+    async def assign(self, generation: Compute) -> Mapping[str, bytes]:
+        """On the leader: the assignment of each member id."""
+
+    async def assigned(self, result: Synced) -> None:
+        """A rebalance is complete. The next `prepare` waits for this to return."""
+
+    async def lost(self) -> None:
+        """The member fell out of the group, which it joins again. Others may have its work."""
+
+    def ended(self, error: Exception) -> None:
+        """Membership has ended for good. Close the member."""
+
+
+class GroupMember(MemberShell[OpaqueMember]):
+    """Joins at once. To end it, call `leave` (optional), then `close`."""
+
+    def __init__(
+        self, cluster: Cluster, config: GroupConfig, protocol_type: str, protocol: GroupProtocol
+    ) -> None:
+        self.coordinator = Coordinator(cluster, config.group_id)
+        super().__init__(cluster, OpaqueMember(config, protocol_type), self.coordinator)
+        self._protocol = protocol
+        self._steps: asyncio.Queue[OpaqueEffect] = asyncio.Queue()
+        self._spawn(self._work())
+        self.feed(Tick())
+
+    def rejoin(self, reason: str) -> None:
+        """Begin a rebalance; during one, begin another after it."""
+        self.feed(Rejoin(reason))
+
+    async def close(self) -> None:
+        """End all that runs, and disconnect from the coordinator."""
+        self.core.step(Leave(stay=True), self._clock.monotonic_ms())
+        await super().close()
+        self.coordinator.forget()
+
+    def _end(self, error: Exception) -> None:
+        self._protocol.ended(error)
+
+    def _carry_out(self, effect: Effect) -> None:
+        if isinstance(effect, Prepare | Compute | Synced | Evicted):
+            self._steps.put_nowait(effect)
+
+    async def _work(self) -> None:
+        while True:
+            match step := await self._steps.get():
+                case Prepare():
+                    self.feed(Prepared(await self._protocol.prepare()))
+                case Compute():
+                    self.feed(Computed(step.generation, await self._compute(step)))
+                case Synced():
+                    await self._protocol.assigned(step)
+                case Evicted():
+                    await self._protocol.lost()
+
+    async def _compute(self, step: Compute) -> Mapping[str, bytes] | None:
+        try:
+            return await self._protocol.assign(step)
+        except (ClientError, KafkaError) as error:
+            if isinstance(error, KafkaError) and not error.code.retriable:
+                raise
+            self._cluster.troubles.again("Assigning the group's work", error)
+            return None

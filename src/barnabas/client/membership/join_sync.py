@@ -1,0 +1,399 @@
+"""The classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup as a state machine.
+
+Metadata and assignments are opaque bytes here. `classic` gives them a consumer's meaning, `opaque`
+leaves them to the caller. The rules for every error code are those of Kafka's Java client.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from enum import Enum
+
+from barnabas.client.errors import error_code
+from barnabas.client.membership.events import (
+    Answered,
+    CommitAnswered,
+    CoordinatorFound,
+    CoordinatorRefused,
+    Effect,
+    Event,
+    Fail,
+    Failed,
+    FindCoordinator,
+    GroupConfig,
+    Leave,
+    Rejoin,
+    Send,
+)
+from barnabas.client.membership.protocol import NO_GENERATION
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
+from barnabas.wire.messages.heartbeat_request import HeartbeatRequest
+from barnabas.wire.messages.heartbeat_response import HeartbeatResponse
+from barnabas.wire.messages.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
+from barnabas.wire.messages.join_group_response import JoinGroupResponse
+from barnabas.wire.messages.leave_group_request import LeaveGroupRequest, MemberIdentity
+from barnabas.wire.messages.leave_group_response import LeaveGroupResponse
+from barnabas.wire.messages.sync_group_request import SyncGroupRequest, SyncGroupRequestAssignment
+from barnabas.wire.messages.sync_group_response import SyncGroupResponse
+
+JOIN_LAPSE_MS = 5_000
+"""What JoinGroup may take beyond the rebalance timeout."""
+_LOST_COORDINATOR = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE})
+_PATIENCE = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.REQUEST_TIMED_OUT})
+
+
+class Phase(Enum):
+    """Where a member stands."""
+
+    IDLE = "no subscription, or not in the group"
+    PREPARING = "gets ready to join"
+    JOINING = "waits for JoinGroup"
+    DESCRIBING = "leads, and works out the assignment"
+    SYNCING = "waits for SyncGroup"
+    STABLE = "works"
+    LEFT = "has left, or failed"
+
+
+class JoinSyncMember(ABC):
+    """One member; `step` takes an event and returns what to do. `wake_ms`: when to `Tick`."""
+
+    def __init__(self, config: GroupConfig, protocol_type: str) -> None:
+        self._config = config
+        self._protocol_type = protocol_type
+        self.phase = Phase.IDLE
+        self.member_id = ""
+        self.generation = NO_GENERATION
+        self._leader_id = ""
+        self._protocol = ""
+        self._offered: frozenset[str] = frozenset()
+        self._rejoin = False
+        self._reason = ""
+        self._coordinator = False
+        self._finding = False
+        self._losses = 0
+        self._retry_ms = 0
+        self._heartbeat_ms = 0
+        self._token = 0
+        self._heartbeat = 0
+        self._beat_generation = NO_GENERATION
+        self._call = 0
+        self._out: list[Effect] = []
+
+    # -- what a group protocol adds --
+
+    @property
+    @abstractmethod
+    def _wants_to_join(self) -> bool:
+        """Whether there is a reason to be in the group at all."""
+
+    @property
+    def _resting(self) -> bool:
+        """Whether a rebalance may begin now."""
+        return self.phase in (Phase.IDLE, Phase.STABLE)
+
+    @abstractmethod
+    def _handle(self, event: Event, now: int) -> None:
+        """Take an event that is not about the coordinator."""
+
+    @abstractmethod
+    def _prepare(self, now: int) -> None:
+        """A rebalance begins: call `_join`, at once or after `Phase.PREPARING`."""
+
+    @abstractmethod
+    def _lead(self, response: JoinGroupResponse) -> None:
+        """This member leads: call `_sync`, at once or after `Phase.DESCRIBING`."""
+
+    def _follow(self) -> None:
+        self._sync({})
+
+    @abstractmethod
+    def _assigned(self, data: bytes) -> None:
+        """The rebalance is complete, and this is the member's assignment."""
+
+    @abstractmethod
+    def _lose(self) -> None:
+        """The member is out of its generation: what it was assigned may belong to others."""
+
+    # -- the state machine --
+
+    @property
+    def wake_ms(self) -> int | None:
+        """When time alone changes something; None: never."""
+        times = []
+        if self._beats and not self._heartbeat:
+            times.append(self._heartbeat_ms)
+        if self._rejoin and self._resting:
+            times.append(self._retry_ms)
+        return min(times) if times and self._coordinator else None
+
+    @property
+    def commits_as(self) -> tuple[str, int]:
+        """Member id and generation to commit with; no id while it is in no generation."""
+        if self.generation < 0:
+            return "", NO_GENERATION
+        return self.member_id, self.generation
+
+    @property
+    def _beats(self) -> bool:
+        return self.generation >= 0 and self.phase in (
+            Phase.PREPARING,
+            Phase.DESCRIBING,
+            Phase.SYNCING,
+            Phase.STABLE,
+        )
+
+    def step(self, event: Event, now: int) -> list[Effect]:
+        """Take in what happened at `now` (monotonic ms)."""
+        if self.phase is not Phase.LEFT:
+            self._take(event, now)
+        if self.phase is not Phase.LEFT:
+            self._advance(now)
+        out, self._out = self._out, []
+        return out
+
+    def _take(self, event: Event, now: int) -> None:
+        match event:
+            case CoordinatorFound():
+                self._coordinator, self._finding = True, False
+                self._heartbeat_ms = now
+            case CoordinatorRefused(error):
+                self._fail(error)
+            case Answered(token, response):
+                self._answered(token, response, now)
+            case Failed(token):
+                self._unanswered(token, now)
+            case CommitAnswered(code, generation):
+                self._commit(code, generation, now)
+            case Rejoin(reason):
+                self._request_rejoin(reason)
+            case Leave(stay):
+                self._leave(stay)
+            case _:
+                self._handle(event, now)
+
+    def _advance(self, now: int) -> None:
+        if not self._wants_to_join and self.phase is Phase.IDLE:
+            return
+        if not self._coordinator:
+            if not self._finding:
+                self._finding = True
+                self._out.append(FindCoordinator(max(self._retry_ms - now, 0)))
+            return
+        if self._rejoin and self._resting and now >= self._retry_ms:
+            self._prepare(now)
+        if self._beats and not self._heartbeat and now >= self._heartbeat_ms:
+            self._beat()
+
+    def _join(self, protocols: Sequence[tuple[str, bytes]], now: int) -> None:
+        if not self._coordinator:
+            self.phase = Phase.IDLE
+            return
+        self.phase = Phase.JOINING
+        self._rejoin = False
+        self._offered = frozenset(name for name, _ in protocols)
+        config = self._config
+        request = JoinGroupRequest(
+            group_id=config.group_id,
+            session_timeout_ms=config.session_timeout_ms,
+            rebalance_timeout_ms=config.max_poll_interval_ms,
+            member_id=self.member_id,
+            group_instance_id=config.group_instance_id,
+            protocol_type=self._protocol_type,
+            protocols=[JoinGroupRequestProtocol(name, data) for name, data in protocols],
+            reason=self._reason[:255],
+        )
+        timeout = max(config.request_timeout_ms, config.max_poll_interval_ms + JOIN_LAPSE_MS)
+        self._call = self._send(request, JoinGroupResponse, timeout, waits=True)
+        self._retry_ms = now
+
+    def _send(
+        self, request: Message, response: type[Message], timeout_ms: int, *, waits: bool = False
+    ) -> int:
+        self._token += 1
+        self._out.append(Send(self._token, request, response, timeout_ms, waits))
+        return self._token
+
+    def _beat(self) -> None:
+        config = self._config
+        request = HeartbeatRequest(
+            config.group_id, self.generation, self.member_id, config.group_instance_id
+        )
+        timeout = min(config.request_timeout_ms, config.session_timeout_ms)
+        self._heartbeat = self._send(request, HeartbeatResponse, timeout)
+        self._beat_generation = self.generation
+
+    def _request_rejoin(self, reason: str) -> None:
+        self._rejoin = True
+        self._reason = reason
+
+    def _answered(self, token: int, response: Message, now: int) -> None:
+        if token == self._heartbeat:
+            self._heartbeat = 0
+            self._heartbeat_ms = now + self._config.heartbeat_interval_ms
+            if isinstance(response, HeartbeatResponse):
+                self._beaten(error_code(response.error_code), now)
+        elif token == self._call:
+            self._call = 0
+            if isinstance(response, JoinGroupResponse):
+                self._joined(response, now)
+            elif isinstance(response, SyncGroupResponse):
+                self._synced(response, now)
+
+    def _unanswered(self, token: int, now: int) -> None:
+        if token == self._heartbeat:
+            self._heartbeat = 0
+        elif token == self._call:
+            self._call = 0
+            self._again("no answer from the coordinator", now)
+        else:
+            return
+        self._lose_coordinator(now)
+
+    def _lose_coordinator(self, now: int) -> None:
+        self._coordinator = False
+        self._losses += 1
+        config = self._config
+        pause = config.retry_backoff_ms << min(self._losses - 1, 10)
+        self._retry_ms = now + min(pause, config.retry_backoff_max_ms)
+
+    def _again(self, reason: str, now: int, pause_ms: int = 0) -> None:
+        """A rebalance failed: back to where it begins."""
+        self.phase = Phase.IDLE
+        self._request_rejoin(reason)
+        self._retry_ms = now + pause_ms
+
+    def _reset(self, reason: str, *, forget_id: bool) -> None:
+        """The coordinator no longer knows this generation: what it owned is lost."""
+        self.generation = NO_GENERATION
+        if forget_id:
+            self.member_id = ""
+        self._lose()
+        if self.phase is not Phase.PREPARING:  # which goes on to join when its release is done
+            self.phase = Phase.IDLE
+            self._call = 0
+        self._request_rejoin(reason)
+
+    def _fail(self, error: Exception) -> None:
+        self._lose()
+        self.phase = Phase.LEFT
+        self.generation = NO_GENERATION
+        self._out.append(Fail(error))
+
+    def _refuse(self, code: ErrorCode, what: str) -> None:
+        self._fail(KafkaError(code, f"group {self._config.group_id!r}: {what}"))
+
+    def _joined(self, response: JoinGroupResponse, now: int) -> None:
+        code = error_code(response.error_code)
+        if code == ErrorCode.NONE:
+            self._welcomed(response, now)
+        elif code == ErrorCode.MEMBER_ID_REQUIRED:
+            self.member_id = response.member_id
+            self.generation = NO_GENERATION
+            self._again("need to re-join with the given member-id: " + response.member_id, now)
+        elif code == ErrorCode.UNKNOWN_MEMBER_ID:
+            self._reset("the coordinator does not know this member", forget_id=True)
+        elif code in _LOST_COORDINATOR:
+            self._again(code.name, now, self._config.retry_backoff_ms)
+            self._lose_coordinator(now)
+        elif code in _PATIENCE or code == ErrorCode.REBALANCE_IN_PROGRESS:
+            self._again(code.name, now, self._config.retry_backoff_ms)
+        else:
+            self._refuse(code, "JoinGroup")
+
+    def _welcomed(self, response: JoinGroupResponse, now: int) -> None:
+        if response.protocol_type not in (None, self._protocol_type):
+            self._refuse(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, str(response.protocol_type))
+            return
+        self.member_id = response.member_id
+        self.generation = response.generation_id
+        self._protocol = response.protocol_name or ""
+        self._heartbeat_ms = now + self._config.heartbeat_interval_ms
+        self._leader_id = response.leader
+        if self._protocol not in self._offered:
+            self._refuse(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, self._protocol)
+        elif response.leader == response.member_id:
+            self._lead(response)
+        else:
+            self._follow()
+
+    def _sync(self, assignment: Mapping[str, bytes]) -> None:
+        self.phase = Phase.SYNCING
+        request = SyncGroupRequest(
+            group_id=self._config.group_id,
+            generation_id=self.generation,
+            member_id=self.member_id,
+            group_instance_id=self._config.group_instance_id,
+            protocol_type=self._protocol_type,
+            protocol_name=self._protocol,
+            assignments=[
+                SyncGroupRequestAssignment(member, share)
+                for member, share in assignment.items()
+            ],
+        )
+        timeout = max(self._config.request_timeout_ms, self._config.max_poll_interval_ms)
+        self._call = self._send(request, SyncGroupResponse, timeout, waits=True)
+
+    def _synced(self, response: SyncGroupResponse, now: int) -> None:
+        code = error_code(response.error_code)
+        if code == ErrorCode.NONE:
+            if (
+                response.protocol_type not in (None, self._protocol_type)
+                or (response.protocol_name or self._protocol) != self._protocol
+            ):
+                self._refuse(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "SyncGroup")
+                return
+            self.phase = Phase.STABLE
+            self._losses = 0
+            self._assigned(bytes(response.assignment))
+        elif code == ErrorCode.REBALANCE_IN_PROGRESS:
+            self._again("the group began another rebalance", now)
+        elif code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION):
+            self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
+        elif code in _LOST_COORDINATOR:
+            self._again(code.name, now, self._config.retry_backoff_ms)
+            self._lose_coordinator(now)
+        elif code in _PATIENCE:
+            self._again(code.name, now, self._config.retry_backoff_ms)
+        else:
+            self._refuse(code, "SyncGroup")
+
+    def _beaten(self, code: ErrorCode, now: int) -> None:
+        if code == ErrorCode.NONE:
+            self._losses = 0
+        elif code == ErrorCode.REBALANCE_IN_PROGRESS:
+            if self.phase is Phase.STABLE:
+                self._request_rejoin("group is already rebalancing")
+                self._retry_ms = now
+        elif code in (ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID):
+            # A heartbeat of an earlier generation may be answered late.
+            if self._beats and self._beat_generation == self.generation:
+                self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
+        elif code in _LOST_COORDINATOR:
+            self._lose_coordinator(now)
+        elif code not in _PATIENCE:
+            self._refuse(code, "Heartbeat")
+
+    def _commit(self, code: ErrorCode, generation: int, now: int) -> None:
+        if code in _LOST_COORDINATOR:
+            self._lose_coordinator(now)
+        if generation != self.generation or generation < 0:
+            return
+        if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION):
+            self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
+        elif code == ErrorCode.FENCED_INSTANCE_ID:
+            self._refuse(code, "OffsetCommit")
+        elif code == ErrorCode.REBALANCE_IN_PROGRESS and self.phase is Phase.STABLE:
+            self._request_rejoin("offset commit failed since group is already rebalancing")
+
+    def _leave(self, stay: bool) -> None:
+        if self._coordinator and self.member_id and not stay:
+            config = self._config
+            member = MemberIdentity(
+                self.member_id, config.group_instance_id, "the member is being closed"
+            )
+            request = LeaveGroupRequest(config.group_id, members=[member])
+            self._send(request, LeaveGroupResponse, config.request_timeout_ms)
+        self.phase = Phase.LEFT
+        self.generation = NO_GENERATION
