@@ -74,9 +74,7 @@ class Owner(Protocol):
 class MemberShell(ABC, Generic[CoreT]):
     """The shell of a membership core: its requests to the coordinator, and its timers."""
 
-    def __init__(
-        self, cluster: Cluster, core: CoreT, coordinator: Coordinator
-    ) -> None:
+    def __init__(self, cluster: Cluster, core: CoreT, coordinator: Coordinator) -> None:
         self.core = core
         self._cluster = cluster
         self._clock = cluster.ports.clock
@@ -112,7 +110,6 @@ class MemberShell(ABC, Generic[CoreT]):
             self._stepping = False
         self._arm()
 
-
     async def leave(self, *, stay: bool) -> None:
         """Leave the group; the request is sent, and its answer awaited for a moment."""
         self._events.clear()
@@ -124,7 +121,6 @@ class MemberShell(ABC, Generic[CoreT]):
                     await connection.request(effect.request, effect.response, timeout_ms=5_000)
                 except (ClientError, KafkaError):
                     break  # the session will run out
-
 
     async def close(self) -> None:
         """End all that runs."""
@@ -155,8 +151,6 @@ class MemberShell(ABC, Generic[CoreT]):
         error = None if task.cancelled() else task.exception()
         if isinstance(error, Exception):  # nobody foresaw it: better told than stuck
             self._end(error)
-
-
 
     def _do(self, effect: Effect) -> None:
         match effect:
@@ -316,4 +310,3 @@ class Member(MemberShell[Core]):
                     return
             await self._clock.sleep(self._cluster.pause_ms(failures))
             failures += 1
-

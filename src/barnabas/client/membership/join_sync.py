@@ -328,8 +328,7 @@ class JoinSyncMember(ABC):
             protocol_type=self._protocol_type,
             protocol_name=self._protocol,
             assignments=[
-                SyncGroupRequestAssignment(member, share)
-                for member, share in assignment.items()
+                SyncGroupRequestAssignment(member, share) for member, share in assignment.items()
             ],
         )
         timeout = max(self._config.request_timeout_ms, self._config.max_poll_interval_ms)

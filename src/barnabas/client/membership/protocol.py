@@ -82,7 +82,9 @@ def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscrip
     )
 
 
-def encode_assignment(partitions: Iterable[TopicPartition], user_data: bytes | None = None) -> bytes:
+def encode_assignment(
+    partitions: Iterable[TopicPartition], user_data: bytes | None = None
+) -> bytes:
     """A member's share, as the leader hands it to SyncGroup."""
     message = assignments.ConsumerProtocolAssignment(
         [assignments.TopicPartition(t, numbers) for t, numbers in by_topic(partitions).items()],
