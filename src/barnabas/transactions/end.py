@@ -1,4 +1,8 @@
-"""How a transaction ends: EndTxn, its time-out, a newer producer; then markers; then it is complete."""
+"""How a transaction ends: EndTxn, its time-out, a newer producer; then markers; then it is complete.
+
+Kafka's coordinator has a pending transition for as long as the markers are being written, and answers
+CONCURRENT_TRANSACTIONS during one. Here that period is the two Prepare states.
+"""
 
 from __future__ import annotations
 
@@ -84,27 +88,23 @@ def _check_plain(transaction: Transaction, request: EndTxnRequest) -> ErrorCode 
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if transaction.epoch != request.producer_epoch:
         return ErrorCode.PRODUCER_FENCED
+    if transaction.state in PREPARED:
+        return ErrorCode.CONCURRENT_TRANSACTIONS
     if transaction.state is State.ONGOING:
         return None
     return _late(transaction, request)
 
 
 def _late(transaction: Transaction, request: EndTxnRequest) -> ErrorCode:
-    """Of a transaction that is prepared or over: the same outcome as asked for, or not."""
-    same = {
-        State.PREPARE_COMMIT: request.committed,
-        State.COMPLETE_COMMIT: request.committed,
-        State.PREPARE_ABORT: not request.committed,
-        State.COMPLETE_ABORT: not request.committed,
-    }.get(transaction.state, False)
-    if not same:
-        return ErrorCode.INVALID_TXN_STATE
-    prepared = transaction.state in PREPARED
-    return ErrorCode.CONCURRENT_TRANSACTIONS if prepared else ErrorCode.NONE
+    """The answer when no transaction is open: success if the last one ended as requested."""
+    wanted = State.COMPLETE_COMMIT if request.committed else State.COMPLETE_ABORT
+    return ErrorCode.NONE if transaction.state is wanted else ErrorCode.INVALID_TXN_STATE
 
 
 def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCode | None:
     """The same from EndTxn v5 on: who repeats the request names the epoch before the bump."""
+    if transaction.state in PREPARED:  # first: the producer already has the next epoch or id
+        return ErrorCode.CONCURRENT_TRANSACTIONS
     epoch = request.producer_epoch
     again_renamed = (
         transaction.previous_producer_id == request.producer_id
@@ -114,9 +114,7 @@ def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCod
     again = transaction.epoch == epoch + 1 or again_renamed
     if transaction.producer_id != request.producer_id and not again_renamed:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    if transaction.state in PREPARED:
-        valid = transaction.epoch == epoch + 1
-    elif transaction.state in COMPLETE:
+    if transaction.state in COMPLETE:
         valid = again or transaction.epoch == epoch
     else:
         valid = transaction.epoch == epoch
@@ -124,7 +122,7 @@ def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCod
         return ErrorCode.PRODUCER_FENCED
     if transaction.state is State.ONGOING:
         return None
-    if transaction.state in PREPARED or (again and transaction.state in COMPLETE):
+    if again and transaction.state in COMPLETE:
         return _late(transaction, request)
     # Nothing was begun: an abort still gives the producer an epoch of its own.
     return ErrorCode.INVALID_TXN_STATE if request.committed else None

@@ -92,6 +92,8 @@ def _verified(
 def _check(transaction: Transaction | None, request: AddPartitionsToTxnTransaction) -> ErrorCode:
     if not request.transactional_id:
         return ErrorCode.INVALID_REQUEST
+    if transaction is not None and transaction.state in PREPARED and not request.verify_only:
+        return ErrorCode.CONCURRENT_TRANSACTIONS  # first: the producer may already have the next id
     if transaction is None or transaction.producer_id != request.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if transaction.epoch != request.producer_epoch:

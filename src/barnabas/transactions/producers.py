@@ -10,6 +10,7 @@ from barnabas.transactions.transaction import (
     AT_REST,
     NO_EPOCH,
     NO_PRODUCER_ID,
+    PREPARED,
     UNLIMITED_MS,
     State,
     Transaction,
@@ -48,6 +49,8 @@ def init_producer_id(
         transaction.producer_id = state.new_producer_id()
         # An epoch that its caller brings along means nothing here.
         return _begin(state, transaction, request, (transaction.producer_id, 0), ticket, now)
+    if transaction.state in PREPARED:  # first: the producer may already have the next id
+        return Effects().reply(ticket, refuse_init(ErrorCode.CONCURRENT_TRANSACTIONS))
     if not _may_ask(transaction, request):
         return Effects().reply(ticket, refuse_init(ErrorCode.PRODUCER_FENCED))
     if transaction.state in AT_REST:

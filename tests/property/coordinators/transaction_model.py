@@ -154,14 +154,14 @@ class TransactionModel:
             fresh = self._new_id()
             row = {"id": fresh, "prev": fresh, "next": -1, "epoch": -1, "last": -1, "version": 0}
             return self._initialized(name, row, fresh, 0, -1, timeout_ms)
+        if row["state"] in PREPARED:
+            return (CONCURRENT_TRANSACTIONS, *NOBODY)
         producer_id, epoch = who
         given = who != NOBODY
         if given and producer_id != row["id"]:
             renamed = producer_id == row["prev"] and epoch >= HIGHEST - 1
             if not renamed:
                 return (PRODUCER_FENCED, *NOBODY)
-        if row["state"] in PREPARED:
-            return (CONCURRENT_TRANSACTIONS, *NOBODY)
         if row["state"] == ONGOING:
             self._fence_and_abort(name, row)
             return (CONCURRENT_TRANSACTIONS, *NOBODY)
@@ -213,6 +213,8 @@ class TransactionModel:
         if name == "":
             return (INVALID_REQUEST, *NOBODY)
         row = self.rows.get(name)
+        if row is not None and row["state"] in PREPARED and not verify:
+            return (CONCURRENT_TRANSACTIONS, *NOBODY)
         if row is None or row["id"] != who[0]:
             return (INVALID_PRODUCER_ID_MAPPING, *NOBODY)
         if row["epoch"] != who[1]:
@@ -251,7 +253,7 @@ class TransactionModel:
             return (OK, *NOBODY)
         if state == (COMPLETE_COMMIT if commit else COMPLETE_ABORT):
             return (OK, *NOBODY)
-        if state == (PREPARE_COMMIT if commit else PREPARE_ABORT):
+        if state in PREPARED:
             return (CONCURRENT_TRANSACTIONS, *NOBODY)
         return (INVALID_TXN_STATE, *NOBODY)
 
@@ -261,6 +263,8 @@ class TransactionModel:
         row = self.rows.get(name)
         if row is None:
             return (INVALID_PRODUCER_ID_MAPPING, *NOBODY)
+        if row["state"] in PREPARED:
+            return (CONCURRENT_TRANSACTIONS, *NOBODY)
         state, current = row["state"], row["epoch"]
         overflow = row["prev"] == who[0] and who[1] == HIGHEST - 1 and current == 0
         bumped = current == who[1] + 1
@@ -268,13 +272,8 @@ class TransactionModel:
             return (INVALID_PRODUCER_ID_MAPPING, *NOBODY)
         if state in (EMPTY, ONGOING) and who[1] != current:
             return (PRODUCER_FENCED, *NOBODY)
-        if state in PREPARED and not bumped:
-            return (PRODUCER_FENCED, *NOBODY)
         if state in COMPLETE and not (bumped or overflow or who[1] == current):
             return (PRODUCER_FENCED, *NOBODY)
-        if state in PREPARED:
-            same = state == (PREPARE_COMMIT if commit else PREPARE_ABORT)
-            return (CONCURRENT_TRANSACTIONS if same else INVALID_TXN_STATE, *NOBODY)
         if state in COMPLETE and (bumped or overflow):
             same = state == (COMPLETE_COMMIT if commit else COMPLETE_ABORT)
             return (OK, row["id"], current) if same else (INVALID_TXN_STATE, *NOBODY)

@@ -48,8 +48,8 @@ def test_an_unknown_id_or_another_producer_id(version: int, commit: bool) -> Non
 PLAIN_TABLE = {
     State.COMPLETE_COMMIT: (NONE, ITS),
     State.COMPLETE_ABORT: (ITS, NONE),
-    State.PREPARE_COMMIT: (CONCURRENT, ITS),
-    State.PREPARE_ABORT: (ITS, CONCURRENT),
+    State.PREPARE_COMMIT: (CONCURRENT, CONCURRENT),
+    State.PREPARE_ABORT: (CONCURRENT, CONCURRENT),
     State.EMPTY: (ITS, ITS),
 }
 
@@ -97,8 +97,8 @@ BUMPING_TABLE = {
     State.EMPTY: (FENCED, True, FENCED, ITS),
     State.COMPLETE_ABORT: (NONE, True, ITS, ITS),
     State.COMPLETE_COMMIT: (ITS, True, NONE, ITS),
-    State.PREPARE_COMMIT: (ITS, FENCED, CONCURRENT, FENCED),
-    State.PREPARE_ABORT: (CONCURRENT, FENCED, ITS, FENCED),
+    State.PREPARE_COMMIT: (CONCURRENT,) * 4,
+    State.PREPARE_ABORT: (CONCURRENT,) * 4,
 }
 
 
