@@ -108,8 +108,8 @@ def test_the_event_of_a_loop_whose_thread_has_ended_comes_again(
         assert next(iter(consumer)).offset == 1
 
 
-def test_no_commit_passes_the_event_of_a_loop_that_ended_in_a_pause(
-    node: Served, topic: str, other: ThreadPoolExecutor, caplog: pytest.LogCaptureFixture
+def test_the_event_of_a_loop_that_ended_in_a_pause_comes_again(
+    node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:
     with member(node, topic) as consumer:
         events = iter(consumer)
@@ -117,9 +117,7 @@ def test_no_commit_passes_the_event_of_a_loop_that_ended_in_a_pause(
         consumer.pause((topic, 0))
         other.shutdown()
         consumer.resume((topic, 0))
-        assert take(consumer) == 2
-    assert committed(node, topic) == 1
-    assert caplog.text.count(f"has ended with events of {topic}-0") == 1
+        assert take(consumer) == 1
 
 
 def test_a_rebalance_waits_for_every_thread(

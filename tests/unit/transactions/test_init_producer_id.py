@@ -153,11 +153,13 @@ def test_another_producer_is_fenced(of: Who) -> None:
     assert d.transaction().epoch == 0
 
 
-def test_a_fenced_caller_learns_it_also_while_a_transaction_is_prepared() -> None:
+def test_a_fenced_caller_learns_it_once_the_markers_are_written() -> None:
     d = Desk()
     who = d.begin()
     d.add(who)
     d.end(who)
+    assert d.init(of=Who(5, 5)).error_code == ErrorCode.CONCURRENT_TRANSACTIONS
+    d.send()
     assert d.init(of=Who(5, 5)).error_code == ErrorCode.PRODUCER_FENCED
 
 

@@ -15,14 +15,15 @@ from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
-    Offsets,
     Running,
+    StartOffsets,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
+from barnabas.client.offsets import GroupMetadata, Offsets
 from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import Plan
@@ -292,7 +293,7 @@ class Consumer(Configured[K, V]):
         try:
             running.hand.idle()  # last: it wakes the core's thread, which needs Python's lock
             # Whatever came before there was a waiter is seen here.
-            if not running.engine.ready and not running.engine.errors:
+            if not (running.engine.ready or running.engine.errors or running.hand.resumed):
                 await waiter
         finally:
             self._waiters.remove(waiter)
@@ -306,10 +307,30 @@ class Consumer(Configured[K, V]):
         subscribed to. Needs `group_id`. Raises `ClientError`."""
         await self._run(self._core().subscribe(topics))
 
-    async def assign(self, partitions: Iterable[TopicPartition]) -> None:
-        """Read these (topic, partition) without a group's help, from what the group has committed
-        or where auto.offset.reset says. Raises `KafkaError` for a topic that there is not."""
-        await self._run(self._core().assign(list(partitions)))
+    async def unsubscribe(self) -> None:
+        """Give up all partitions, subscribed or assigned, and leave the group. The consumer stays open.
+        With auto-commit what is processed is committed first."""
+        await self._run(self._core().engine.unsubscribe())
+        self._core().hand.finish()
+
+    async def enforce_rebalance(self, reason: str = "") -> None:
+        """Join the group again, so that its assignor runs. Raises `ValueError` unless the consumer is
+        subscribed with group.protocol=classic."""
+        await self._run(self._core().engine.enforce_rebalance(reason))
+
+    async def assign(self, partitions: Iterable[TopicPartition] | StartOffsets) -> None:
+        """Read these (topic, partition) without group management. A dict gives start offsets; without
+        one a new partition starts at the committed offset, or where auto.offset.reset says.
+
+        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        """
+        wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
+        await self._run(self._core().assign(wanted))
+
+    def lag(self, partition: TopicPartition) -> int | None:
+        """Offsets between the position and the end of the partition, as of the last fetch; None before
+        the first. It sends no request. Raises `ValueError` if the partition is not assigned."""
+        return self._core().engine.lag(partition)
 
     def assignment(self) -> list[TopicPartition]:
         """What this consumer reads now, sorted."""
@@ -321,7 +342,7 @@ class Consumer(Configured[K, V]):
 
     async def seek(self, partition: TopicPartition, offset: int) -> None:
         """Go on from `offset`. Raises `ValueError` for a partition that is not assigned."""
-        await self._run(self._core().engine.seek({partition: offset}))
+        await self._run(self._core().seek(partition, offset))
 
     async def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Go to the first offset of these, or of all assigned partitions."""
@@ -332,12 +353,13 @@ class Consumer(Configured[K, V]):
         await self._run(self._core().seek_to(partitions or self.assignment(), END))
 
     async def pause(self, *partitions: TopicPartition) -> None:
-        """Hand out nothing of these until `resume`; they stay assigned. Raises `ValueError`."""
-        await self._run(self._core().engine.pause(partitions, True))
+        """Hand out nothing of these until `resume`. They stay assigned, and what was fetched is kept.
+        Raises `ValueError`."""
+        await self._run(self._core().pause(partitions, True))
 
     async def resume(self, *partitions: TopicPartition) -> None:
         """Undo `pause`."""
-        await self._run(self._core().engine.pause(partitions, False))
+        await self._run(self._core().pause(partitions, False))
 
     def paused(self) -> list[TopicPartition]:
         """What is paused, sorted."""
@@ -385,6 +407,13 @@ class Consumer(Configured[K, V]):
     def clock(self) -> Clock:
         """The clock of the core, while the consumer runs."""
         return self._core().ports.clock
+
+    def group_metadata(self) -> GroupMetadata:
+        """This consumer's identity in its group, for `Producer.send_offsets_to_transaction`.
+
+        Raises as `group_member` does, and `ValueError` without a group.
+        """
+        return self._core().group_metadata()
 
     def group_member(self) -> tuple[str, int]:
         """Member id and generation (or member epoch), to commit what was handed out in a transaction;

@@ -15,14 +15,15 @@ from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
-    Offsets,
     Running,
+    StartOffsets,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.consumer.unpacking import use_arrays
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
+from barnabas.client.offsets import GroupMetadata, Offsets
 from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import Plan
@@ -274,9 +275,31 @@ class Consumer(Configured[K, V]):
         subscribed to. Raises `ValueError` without a group, `ClientError`."""
         self._call(self._core().subscribe(topics))
 
-    def assign(self, partitions: Iterable[TopicPartition]) -> None:
-        """Read these (topic, partition) without a group's help. Raises `KafkaError`."""
-        self._call(self._core().assign(list(partitions)))
+    def unsubscribe(self) -> None:
+        """Give up all partitions, subscribed or assigned, and leave the group. The consumer stays open.
+        With auto-commit what is processed is committed first."""
+        self._call(self._core().engine.unsubscribe())
+        self._core().hand.finish()
+        self._holders.release()
+
+    def enforce_rebalance(self, reason: str = "") -> None:
+        """Join the group again, so that its assignor runs. Raises `ValueError` unless the consumer is
+        subscribed with group.protocol=classic."""
+        self._call(self._core().engine.enforce_rebalance(reason))
+
+    def assign(self, partitions: Iterable[TopicPartition] | StartOffsets) -> None:
+        """Read these (topic, partition) without group management. A dict gives start offsets; without
+        one a new partition starts at the committed offset, or where auto.offset.reset says.
+
+        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        """
+        wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
+        self._call(self._core().assign(wanted))
+
+    def lag(self, partition: TopicPartition) -> int | None:
+        """Offsets between the position and the end of the partition, as of the last fetch; None before
+        the first. It sends no request. Raises `ValueError` if the partition is not assigned."""
+        return self._core().engine.lag(partition)
 
     def assignment(self) -> list[TopicPartition]:
         """What this consumer reads now, sorted."""
@@ -288,7 +311,7 @@ class Consumer(Configured[K, V]):
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
         """Go on from `offset`. Raises `ValueError` for a partition that is not assigned."""
-        self._call(self._core().engine.seek({partition: offset}))
+        self._call(self._core().seek(partition, offset))
 
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Go to the first offset of these, or of all assigned partitions."""
@@ -299,12 +322,13 @@ class Consumer(Configured[K, V]):
         self._call(self._core().seek_to(partitions or self.assignment(), END))
 
     def pause(self, *partitions: TopicPartition) -> None:
-        """Hand out nothing of these until `resume`; they stay assigned. Raises `ValueError`."""
-        self._call(self._core().engine.pause(partitions, True))
+        """Hand out nothing of these until `resume`. They stay assigned, and what was fetched is kept.
+        Raises `ValueError`."""
+        self._call(self._core().pause(partitions, True))
 
     def resume(self, *partitions: TopicPartition) -> None:
         """Undo `pause`."""
-        self._call(self._core().engine.pause(partitions, False))
+        self._call(self._core().pause(partitions, False))
 
     def paused(self) -> list[TopicPartition]:
         """What is paused, sorted."""
@@ -352,6 +376,15 @@ class Consumer(Configured[K, V]):
     def partitions_for(self, topic: str) -> list[int]:
         """The partitions of a topic. Raises `KafkaError`."""
         return self._call(self._core().partitions_for(topic))
+
+    def group_metadata(self) -> GroupMetadata:
+        """This consumer's identity in its group, for `Producer.send_offsets_to_transaction`.
+
+        Raises as `group_member` does, and `ValueError` without a group.
+        """
+        metadata = self._core().group_metadata()
+        self._holders.check_owned()
+        return metadata
 
     def group_member(self) -> tuple[str, int]:
         """Member id and generation (or member epoch), to commit what was handed out in a transaction;

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from barnabas.client.config import PARTITION_FETCH_BYTES, FetchConfig
-from barnabas.client.membership.assignors import ASSIGNORS
+from barnabas.client.membership.assignors import Assignor, assignor_of
 from barnabas.client.membership.events import GroupConfig
 from barnabas.config.values import reset_duration_ms
 
@@ -21,7 +21,7 @@ class ConsumerConfig:
     group_instance_id: str | None = None
     group_protocol: str = "classic"
     group_remote_assignor: str | None = None
-    partition_assignment_strategy: tuple[str, ...] = ("range", "cooperative-sticky")
+    partition_assignment_strategy: tuple[str | Assignor, ...] = ("range", "cooperative-sticky")
     session_timeout_ms: int = 45_000
     heartbeat_interval_ms: int = 3_000
     max_poll_interval_ms: int = 300_000
@@ -64,10 +64,8 @@ class ConsumerConfig:
             )
         if self.isolation_level not in ("read_uncommitted", "read_committed"):
             raise ValueError(f"isolation.level: {self.isolation_level!r}")
-        for name in self.partition_assignment_strategy:
-            if name not in ASSIGNORS:
-                known = ", ".join(ASSIGNORS)
-                raise ValueError(f"partition.assignment.strategy: {name!r} is none of {known}")
+        for entry in self.partition_assignment_strategy:
+            assignor_of(entry)
         if self.heartbeat_interval_ms >= self.session_timeout_ms:
             raise ValueError("heartbeat.interval.ms must be below session.timeout.ms")
 

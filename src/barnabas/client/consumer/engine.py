@@ -21,6 +21,7 @@ from barnabas.client.consumer.offset_reset import NoOffset, next_starts, starts
 from barnabas.client.consumer.subscription_state import (
     UNKNOWN,
     AssignedPartition,
+    CommitRefused,
     OffsetAndMetadata,
     SubscriptionState,
 )
@@ -29,7 +30,8 @@ from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.membership.classic import ClassicMember
 from barnabas.client.membership.consumer import ConsumerMember
-from barnabas.client.membership.events import Partitions, Subscribed
+from barnabas.client.membership.events import Partitions, Rejoin, Subscribed
+from barnabas.client.offsets import GroupMetadata
 from barnabas.client.timeout import within
 from barnabas.ports import Ports, Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -110,17 +112,20 @@ class Engine:
             if finished:
                 lease.finish()
         try:
-            if self.leases.closing and self._member is not None:  # a rebalance is on its way
-                self.moved()
-                await self._member.idle(self.config.revoke_timeout_ms)
-            self.closing(frozenset(self.leases.held))
-            names = frozenset(self.leases.closing)
-            if names:
-                await self._let_go(names, patient=False)
-            if self._member is not None:
-                await self._member.leave(stay=self.config.group_instance_id is not None)
+            await self._leave(stay=self.config.group_instance_id is not None)
         finally:
             await self.abandon()
+
+    async def _leave(self, *, stay: bool) -> None:
+        if self.leases.closing and self._member is not None:  # a rebalance is on its way
+            self.moved()
+            await self._member.idle(self.config.revoke_timeout_ms)
+        self.closing(frozenset(self.leases.held))
+        names = frozenset(self.leases.closing)
+        if names:
+            await self._let_go(names, patient=False)
+        if self._member is not None:
+            await self._member.leave(stay=stay)
 
     async def abandon(self) -> None:
         """Disconnect, and tell nobody: what is not committed is not, and the group waits."""
@@ -153,6 +158,8 @@ class Engine:
 
     async def subscribe(self, topics: Iterable[str], matcher: Matcher | None) -> None:
         """Take part in the group for these topics, or for those that `matcher` accepts."""
+        if self._member is None and self.leases.held:
+            raise ValueError("partitions were assigned: call unsubscribe() before subscribe()")
         self._matcher = matcher
         self._topics = frozenset(topics)
         await self._look(create=self.config.allow_auto_create_topics)
@@ -174,17 +181,50 @@ class Engine:
             config, "-".join((raw[:8], raw[8:12], raw[12:16], raw[16:20], raw[20:]))
         )
 
-    async def use(self, names: Iterable[TopicPartition]) -> None:
-        """Read these partitions, without a group's help. Raises `KafkaError` for unknown topics."""
+    async def unsubscribe(self) -> None:
+        """Give up all partitions and leave the group. `subscribe` or `use` may follow."""
+        self._matcher, self._topics = None, frozenset()
+        self._ending = True
+        try:
+            await self._leave(stay=False)
+            if self._member is not None:
+                await self._member.close()
+                self._member = self.commits.member = None
+            with suppress(CommitRefused):  # the application gave them up itself
+                self.leases.refuse_late()
+        finally:
+            self._ending = False
+
+    async def enforce_rebalance(self, reason: str) -> None:
+        """Join the group again. Raises `ValueError` unless subscribed with the classic protocol."""
+        if self._member is None or self.config.group_protocol != "classic":
+            raise ValueError("enforce_rebalance() needs a subscription and group.protocol=classic")
+        self._member.feed(Rejoin(reason))
+
+    async def use(
+        self, names: Iterable[TopicPartition], offsets: Mapping[TopicPartition, int] | None = None
+    ) -> None:
+        """Read these partitions without group management, from `offsets` where given.
+
+        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        """
+        if self._member is not None:
+            raise ValueError("this consumer is subscribed: call unsubscribe() before assign()")
         wanted = frozenset(names)
         for topic in sorted({topic for topic, _ in wanted}):
-            await self.cluster.topic(topic)
+            state = await self.cluster.topic(topic)
+            for name in sorted(wanted):
+                if name[0] == topic and name[1] not in state.partitions:
+                    what = f"{topic} has partitions 0 to {len(state.partitions) - 1}, not {name[1]}"
+                    raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, what)
         going = frozenset(self.leases.held) - wanted
         self.closing(going)
         if going:
             await self._let_go(going, patient=False)
         leases = self.leases.begin(wanted - frozenset(self.leases.held))
         try:
+            if offsets:
+                await self.seek(offsets)
             async with within(self._clock, self.cluster.config.api_timeout_ms):
                 await self._begin(leases)
         except (NoOffset, TimeoutError):  # its caller seeks next; or there is no coordinator yet
@@ -398,20 +438,32 @@ class Engine:
         self.fill()
 
     async def pause(self, names: Iterable[TopicPartition], paused: bool) -> None:
-        """Hand out nothing of these, or go on. Raises `ValueError` for what is not assigned."""
-        leases = [self.lease(name) for name in names]
-        for lease in leases:
-            lease.paused = paused
-        await self.rewind(leases)
+        """Stop or resume fetching these partitions. Nothing fetched is discarded: a reader of `ready`
+        keeps the batches of a paused partition for later. Raises `ValueError` if one is not assigned."""
+        for lease in [self.lease(name) for name in names]:
+            lease.pause(paused)
+            self._fetcher.core.pause(lease.name, paused)
+        self.fill()
+        self._news()
 
     async def rewind(self, leases: Iterable[AssignedPartition]) -> None:
-        """What was fetched of these and not handed out is fetched again."""
+        """`refetch`, for callers on another thread that wait for it."""
+        self.refetch(leases)
+
+    def refetch(self, leases: Iterable[AssignedPartition]) -> None:
+        """Discard what was fetched and not handed out, and fetch it again."""
         for lease in leases:
             if lease.token is None or lease.handed == UNKNOWN:
                 continue  # over, or not begun
             self._fetcher.core.add(lease.name, lease.rewind(), lease.leader_epoch)
             self._fetcher.core.pause(lease.name, lease.paused)
         self.fill()
+
+    def lag(self, name: TopicPartition) -> int | None:
+        """Offsets between the position and the readable end that the last fetch reported; None before
+        the first. For any thread. Raises `ValueError` if the partition is not assigned."""
+        position, end = self.lease(name).handed, self._fetcher.core.readable_end(name)
+        return None if position < 0 or end < 0 else max(end - position, 0)
 
     async def hold(self, lease: AssignedPartition, held: bool) -> None:
         """Fetch nothing more of this one for now, or go on; nothing is lost."""
@@ -473,6 +525,14 @@ class Engine:
         if not member_id:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, "the consumer is out of its group now")
         return member_id, generation
+
+    def group_metadata(self) -> GroupMetadata:
+        """`group_member` with the group's and the instance's id. Raises `ValueError` without a group."""
+        if self.config.group_id is None:
+            raise ValueError("group_metadata() needs a group.id")
+        member_id, generation = self.group_member()
+        instance_id = self.config.group_instance_id if member_id else None
+        return GroupMetadata(self.config.group_id, generation, member_id, instance_id)
 
     # -- records --
 

@@ -7,9 +7,10 @@ An event counts as processed when the application asks for the next one.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, TypeAlias
 
-from barnabas.client.consumer.engine import Engine
+from barnabas.client.consumer.engine import Delivery, Engine
 from barnabas.client.consumer.records import Batch, Event
 from barnabas.client.consumer.subscription_state import AssignedPartition, CommitRefused
 from barnabas.client.consumer.unpacking import Runs
@@ -31,6 +32,19 @@ class Piece:
         """Behind the whole batch, also where its last offsets are compacted away."""
 
 
+class _Backlog:
+    """What was fetched for a partition before it was paused."""
+
+    __slots__ = ("deliveries", "dropped", "nbytes", "piece", "token")
+
+    def __init__(self, token: object) -> None:
+        self.token = token
+        self.piece: Piece | None = None
+        self.deliveries: list[Delivery] = []
+        self.nbytes = 0
+        self.dropped = False
+
+
 class RecordReader:
     """Takes batches from the core. `soon` calls something on the core's loop; `decode` makes events
     with objects of those with bytes, or raises: then that one is not handed out."""
@@ -48,6 +62,7 @@ class RecordReader:
         self._share = engine.config.prefetch_bytes // 4
         self._told_bytes = 0
         self._piece: Piece | None = None
+        self._paused: dict[AssignedPartition, _Backlog] = {}
         self._touched: list[AssignedPartition] = []
         self.before_giving: Callable[[AssignedPartition], None] | None = None
         """For a face that has to know who gets what; `one_by_one` does not tell."""
@@ -55,7 +70,7 @@ class RecordReader:
     def finish(self) -> None:
         """The application is done with all that it was given."""
         for lease in self._touched:
-            lease.finish()  # also after a pause or a seek, which take the token
+            lease.finish()  # also after a seek, which takes the token
             if lease.token is None:
                 self._soon(self._engine.moved)
         self._touched.clear()
@@ -88,31 +103,76 @@ class RecordReader:
 
     def _next(self) -> Piece | None:
         """What is handed out next, None when nothing is ready. Raises `ClientError`."""
-        piece = self._piece
-        if piece is not None:
-            if piece.lease.token is piece.token and piece.lease.handed < piece.end:
-                return piece
-            self._piece = None
+        while True:
+            piece = self._piece
+            if piece is not None:
+                if piece.lease.token is piece.token and piece.lease.handed < piece.end:
+                    if not piece.lease.paused:
+                        return piece
+                    self._backlog(piece.lease, piece.token).piece = piece
+                self._piece = None
+            if not self._paused or not self._take_up_resumed():
+                return self._decode_next()
+
+    def _decode_next(self) -> Piece | None:
         ready = self._engine.ready
         while ready:
             lease, token, batch = ready[0]
-            end = batch.header.next_offset
             if lease.token is not token:
+                self._pop()
+            elif lease.paused or lease in self._paused:
+                self._set_aside(ready[0])
                 self._pop()
             elif not batch.visible:
                 self._pop()
-                self._give(lease, token, end)
+                lease.leader_epoch = batch.header.leader_epoch
+                self._give(lease, token, batch.header.next_offset)
             else:
                 made, count = self._runs.decoded(batch, self._following(token))
-                end = ready[count - 1].batch.header.next_offset
+                last = ready[count - 1].batch.header
                 for _ in range(count):
                     self._pop()
-                lease.leader_epoch = batch.header.leader_epoch
+                lease.leader_epoch = last.leader_epoch
                 if len(made):
-                    self._piece = Piece(lease, token, made, end)
+                    self._piece = Piece(lease, token, made, last.next_offset)
                     return self._piece
-                self._give(lease, token, end)
+                self._give(lease, token, last.next_offset)
         return None
+
+    @property
+    def resumed(self) -> bool:
+        """Whether a partition whose records were set aside is no longer paused."""
+        return any(not lease.paused for lease in self._paused)
+
+    def _backlog(self, lease: AssignedPartition, token: object) -> _Backlog:
+        backlog = self._paused.get(lease)
+        if backlog is None or backlog.token is not token:
+            backlog = self._paused[lease] = _Backlog(token)
+        return backlog
+
+    def _set_aside(self, delivery: Delivery) -> None:
+        """Keep a batch of a paused partition. Above prefetch.bytes in all, it is fetched again."""
+        backlog = self._backlog(delivery.lease, delivery.token)
+        backlog.deliveries.append(delivery)
+        backlog.nbytes += delivery.batch.header.size
+        kept = sum(each.nbytes for each in self._paused.values() if not each.dropped)
+        if kept > self._engine.config.prefetch_bytes and not backlog.dropped:
+            backlog.dropped = True
+            self._soon(partial(self._engine.refetch, [delivery.lease]))
+
+    def _take_up_resumed(self) -> bool:
+        """Put the records of one resumed partition back in front. False if there is none."""
+        for lease, backlog in list(self._paused.items()):
+            if lease.token is not backlog.token:
+                del self._paused[lease]
+            elif not lease.paused:
+                del self._paused[lease]
+                self._piece = backlog.piece
+                self._engine.ready.extendleft(reversed(backlog.deliveries))
+                self._engine.taken_bytes -= backlog.nbytes
+                self._told_bytes = min(self._told_bytes, self._engine.taken_bytes)
+                return True
+        return False
 
     def _following(self, token: object) -> Iterator[FetchedBatch]:
         """What is ready behind the next batch, under the same token. By index: the core appends."""

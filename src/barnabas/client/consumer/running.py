@@ -18,13 +18,20 @@ from barnabas.client.consumer.subscription_state import OffsetAndMetadata, Subsc
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, OffsetAt, list_offsets
+from barnabas.client.offsets import (
+    GroupMetadata,
+    Offsets,
+    checked_offsets,
+    checked_partition,
+    checked_partitions,
+)
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import Lock, LoopThread, at_fork
 
 _all: set[Running] = set()
 """Those that run. A forked process keeps its copies for good: even to free one would touch what the
 parent uses."""
-Offsets = Mapping[TopicPartition, int | OffsetAndMetadata]
+StartOffsets = Mapping[TopicPartition, int | None]
 
 
 class RebalanceListener:
@@ -129,6 +136,12 @@ class Running:
         self.hand.check_owned()
         return member
 
+    def group_metadata(self) -> GroupMetadata:
+        """See `Consumer.group_metadata`."""
+        metadata = self.engine.group_metadata()
+        self.hand.check_owned()
+        return metadata
+
     @property
     def ports(self) -> HostPorts:
         """The ports of the core's loop."""
@@ -148,33 +161,32 @@ class Running:
                 _check_name(name)
             await self.engine.subscribe(names, None)
 
-    async def assign(self, names: Iterable[TopicPartition]) -> None:
+    async def assign(self, partitions: list[TopicPartition] | StartOffsets) -> None:
         """See `Consumer.assign`."""
-        wanted = list(names)
-        for each in wanted:
-            if not isinstance(each, tuple) or len(each) != 2 or not isinstance(each[1], int):
-                raise TypeError(f"a partition is (topic, number), not {each!r}")
-        await self.engine.use(wanted)
+        offsets = {}
+        if isinstance(partitions, Mapping):
+            given = {name: at for name, at in partitions.items() if at is not None}
+            offsets = {name: at.offset for name, at in checked_offsets(given).items()}
+        await self.engine.use(checked_partitions(partitions), offsets)
+
+    async def seek(self, name: TopicPartition, offset: int) -> None:
+        """See `Consumer.seek`."""
+        offsets = checked_offsets({checked_partition(name): offset})
+        await self.engine.seek({each: at.offset for each, at in offsets.items()})
+
+    async def pause(self, names: Iterable[TopicPartition], paused: bool) -> None:
+        """See `Consumer.pause`."""
+        await self.engine.pause(checked_partitions(names), paused)
 
     async def commit(self, offsets: Offsets | None) -> None:
         """See `Consumer.commit`."""
-        if offsets is None:
-            await self.engine.commits.commit(None)
-            return
-        given = {
-            name: at if isinstance(at, OffsetAndMetadata) else OffsetAndMetadata(at)
-            for name, at in offsets.items()
-        }
-        for name, position in given.items():
-            if position.offset < 0:
-                raise ValueError(f"{name[0]}-{name[1]}: {position.offset} is no offset to commit")
-        await self.engine.commits.commit(given)
+        await self.engine.commits.commit(None if offsets is None else checked_offsets(offsets))
 
     async def committed(
         self, names: Iterable[TopicPartition]
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """See `Consumer.committed`."""
-        return await self.engine.commits.committed(names)
+        return await self.engine.commits.committed(checked_partitions(names))
 
     async def seek_to(self, names: Iterable[TopicPartition], at: int) -> None:
         """Go to the beginning or the end."""
@@ -182,7 +194,7 @@ class Running:
 
     async def ends(self, names: Iterable[TopicPartition], at: int) -> dict[TopicPartition, int]:
         """First or last offsets."""
-        wanted = dict.fromkeys(names, at)
+        wanted = dict.fromkeys(checked_partitions(names), at)
         committed = self.engine.config.read_committed
         found = await list_offsets(self.engine.cluster, wanted, read_committed=committed)
         return {name: each.offset for name, each in found.items()}
@@ -191,7 +203,9 @@ class Running:
         self, times: Mapping[TopicPartition, int]
     ) -> dict[TopicPartition, OffsetAt]:
         """See `Consumer.offsets_for_times`."""
-        found = await list_offsets(self.engine.cluster, times)
+        found = await list_offsets(
+            self.engine.cluster, {checked_partition(name): at for name, at in times.items()}
+        )
         return {name: each for name, each in found.items() if each.offset >= 0}
 
     async def partitions_for(self, topic: str) -> list[int]:

@@ -58,7 +58,7 @@ def consumer_settings(config: Mapping[str, object] | None, options: Mapping[str,
 def _parsed(name: str, kind: str, value: object) -> object:
     if name in _LISTS:
         parts: Iterable[object] = value.split(",") if isinstance(value, str) else _items(value)
-        return tuple(str(part).strip() for part in parts)
+        return tuple(part.strip() if isinstance(part, str) else part for part in parts)
     if value is None and kind.endswith("None"):
         return None
     if kind.startswith("int"):
@@ -74,9 +74,7 @@ def _parsed(name: str, kind: str, value: object) -> object:
 
 
 def _items(value: object) -> Iterable[object]:
-    if not isinstance(value, Iterable):
-        raise ValueError(f"{value!r} is no list")
-    return value
+    return value if isinstance(value, Iterable) else (value,)
 
 
 def _number(name: str, value: object) -> int:

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 from barnabas.client.consumer.position_cursor import PositionCursor
 from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
+from barnabas.client.offsets import OffsetAndMetadata as OffsetAndMetadata
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 T = TypeVar("T")
@@ -30,14 +31,6 @@ class CommitRefused(KafkaError):
         self.partitions = tuple(sorted(partitions))
         names = ", ".join(f"{topic}-{number}" for topic, number in self.partitions)
         super().__init__(ErrorCode.ILLEGAL_GENERATION, f"no longer assigned: {names}")
-
-
-class OffsetAndMetadata(NamedTuple):
-    """A position to commit, or one that was committed."""
-
-    offset: int
-    metadata: str = ""
-    leader_epoch: int = -1
 
 
 class AssignedPartition:
@@ -138,6 +131,12 @@ class AssignedPartition:
             self.token = object()
             return self._handed
 
+    def pause(self, paused: bool) -> None:
+        """Stop or resume handing out records. What was fetched stays valid."""
+        with self._lock:
+            self._shut()
+            self.paused = paused
+
     def close(self) -> None:
         """Hand out nothing any more."""
         with self._lock:
@@ -148,7 +147,7 @@ class AssignedPartition:
 
     def give(self, token: object, end: int) -> bool:
         """The application gets what was fetched under `token`, up to `end`. False, and nothing changes,
-        when it was sought, paused or revoked meanwhile."""
+        when it was sought, rewound or revoked meanwhile."""
         with self._lock:
             self._shut()
             if self.token is not token:
@@ -163,7 +162,7 @@ class AssignedPartition:
         the next says that one is processed; of the last that comes, `finish` says it. Any other change
         of the lease ends the iterator."""
         with self._lock:
-            if self.token is not token:
+            if self.token is not token or self.paused:
                 return iter(())
             self._shut()
             turnstile = self._turnstile = PositionCursor(self._handed, offsets, end)
@@ -190,7 +189,7 @@ class AssignedPartition:
 
     def give_back(self, token: object) -> bool:
         """What it has not processed is handed out again. Where what was fetched under `token` is gone,
-        after a pause, it can't be: then no commit passes it, and this says False."""
+        after a rewind, it can't be: then no commit passes it, and this says False."""
         with self._lock:
             self._shut()
             if self.token is token:

@@ -111,6 +111,7 @@ class _Assigned:
         "chunk",
         "epoch",
         "high_watermark",
+        "last_stable",
         "log_start",
         "moved",
         "paused",
@@ -126,6 +127,7 @@ class _Assigned:
         """Of the leader that took the record before it."""
         self.chunk: _Chunk | None = None
         self.high_watermark = -1
+        self.last_stable = -1
         self.log_start = -1
         self.moved = False
         """Sent to another leader, and nothing good was heard since."""
@@ -165,6 +167,7 @@ class FetchCore:
         if before is not None:
             state.paused = before.paused
             state.high_watermark = before.high_watermark
+            state.last_stable = before.last_stable
             state.log_start = before.log_start
         self.out_of_range.pop(name, None)
 
@@ -199,6 +202,13 @@ class FetchCore:
     def high_watermark(self, name: TopicPartition) -> int:
         """The end of what consumers may see, as the last response said; -1 before the first."""
         return self._assigned[name].high_watermark
+
+    def readable_end(self, name: TopicPartition) -> int:
+        """The high watermark, or the last stable offset under read_committed; -1 if unknown."""
+        state = self._assigned.get(name)
+        if state is None:
+            return -1
+        return state.last_stable if self._config.read_committed else state.high_watermark
 
     def wanted(self, now: int) -> list[tuple[TopicPartition, int]]:
         """Partitions that need data, with the offset to ask for."""
@@ -269,6 +279,7 @@ class FetchCore:
             self._cut_back(name, state, data.diverging_epoch.end_offset, now)
             return
         state.high_watermark = data.high_watermark
+        state.last_stable = data.last_stable_offset
         state.log_start = data.log_start_offset
         if data.records is None or not len(data.records):
             return

@@ -60,8 +60,9 @@ class PartitionQueues:
         return True
 
     def nbytes_waiting(self, held: Container[TopicPartition]) -> int:
-        """Bytes that wait, as they were fetched; without those of partitions that are held up."""
-        return sum(n for name, n in self._nbytes.items() if name not in held)
+        """Bytes that wait, as they were fetched; without those of partitions that are held or paused."""
+        paused = {name for name, lease in list(self._engine.leases.held.items()) if lease.paused}
+        return sum(n for name, n in self._nbytes.items() if name not in held and name not in paused)
 
     def names(self) -> list[TopicPartition]:
         """Partitions of which something waits."""
@@ -69,7 +70,8 @@ class PartitionQueues:
 
     def take(self, name: TopicPartition, limit: int) -> Iterator[Taken]:
         """Up to `limit` records of a partition. Raises `ClientError` for damaged data, each time."""
-        while limit > 0:
+        assigned = self._engine.leases.held.get(name)
+        while limit > 0 and not (assigned is not None and assigned.paused):
             piece = self._open.pop(name, None) or self._next(name)
             if piece is None:
                 return
@@ -93,11 +95,8 @@ class PartitionQueues:
             if lease.token is not token:
                 self._drop(name, queue)
                 continue
-            if fetched.visible:
-                batch = decoded(fetched, self._limit)
-                lease.leader_epoch = fetched.header.leader_epoch
-            else:
-                batch = nothing(*name)
+            batch = decoded(fetched, self._limit) if fetched.visible else nothing(*name)
+            lease.leader_epoch = fetched.header.leader_epoch
             self._drop(name, queue)
             return _Open(lease, token, batch, fetched.header.next_offset)
         self._queues.pop(name, None)

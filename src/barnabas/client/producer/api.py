@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import Any
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import BufferFull, RecordTooLarge
+from barnabas.client.offsets import GroupMetadata, Offsets, group_of
 from barnabas.client.producer.arguments import Configured, K, V
 from barnabas.client.producer.deliveries import Deliveries, Delivery, refused
 from barnabas.client.producer.encoding import Encoding, Raw
@@ -262,8 +263,8 @@ class Producer(Configured[K, V]):
 
     async def send_offsets_to_transaction(
         self,
-        offsets: Mapping[tuple[str, int], int],
-        group_id: str,
+        offsets: Offsets,
+        group_id: str | GroupMetadata,
         *,
         generation_id: int = -1,
         member_id: str = "",
@@ -271,16 +272,12 @@ class Producer(Configured[K, V]):
     ) -> None:
         """Commit offsets of a consumer group, by topic and partition, with the transaction.
 
-        `generation_id` and `member_id` are the consumer's, so that one that lost its partitions is
-        refused. Raises `KafkaError`, ILLEGAL_GENERATION or FENCED_MEMBER_EPOCH among others: abort.
+        An offset is a number or an `OffsetAndMetadata`. Pass `consumer.group_metadata()` as `group_id`,
+        so that a consumer that lost its partitions is refused; a bare group id fences nobody. Raises
+        `KafkaError`, ILLEGAL_GENERATION or FENCED_MEMBER_EPOCH among others: abort the transaction.
         """
-        await transactions_of(self._running()).send_offsets(
-            offsets,
-            group_id,
-            generation_id=generation_id,
-            member_id=member_id,
-            group_instance_id=group_instance_id,
-        )
+        group = group_of(group_id, generation_id, member_id, group_instance_id)
+        await transactions_of(self._running()).send_offsets(offsets, group)
 
     async def partitions_for(self, topic: str) -> int:
         """How many partitions a topic has; it is created if the cluster does that. Raises

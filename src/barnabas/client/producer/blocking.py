@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import atexit
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import TracebackType
 from typing import Any
 
 from barnabas.client.errors import ClientError
+from barnabas.client.offsets import GroupMetadata, Offsets, group_of
 from barnabas.client.producer.api import transactions_of
 from barnabas.client.producer.arguments import Configured, K, V
 from barnabas.client.producer.blocking_engine import (
@@ -229,23 +230,16 @@ class Producer(Configured[K, V]):
 
     def send_offsets_to_transaction(
         self,
-        offsets: Mapping[tuple[str, int], int],
-        group_id: str,
+        offsets: Offsets,
+        group_id: str | GroupMetadata,
         *,
         generation_id: int = -1,
         member_id: str = "",
         group_instance_id: str | None = None,
     ) -> None:
         """As `barnabas.Producer.send_offsets_to_transaction`."""
-        self._running().run(
-            lambda sender: transactions_of(sender).send_offsets(
-                offsets,
-                group_id,
-                generation_id=generation_id,
-                member_id=member_id,
-                group_instance_id=group_instance_id,
-            )
-        )
+        group = group_of(group_id, generation_id, member_id, group_instance_id)
+        self._running().run(lambda sender: transactions_of(sender).send_offsets(offsets, group))
 
     def partitions_for(self, topic: str) -> int:
         """How many partitions a topic has; it is created if the cluster does that. Raises

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import AlreadyCommitted, CannotConnect, ClientError, error_code, only
+from barnabas.client.offsets import GroupMetadata, Offsets, checked_offsets
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.transaction_core import (
     FATAL_OF_COORDINATOR,
@@ -148,23 +149,18 @@ class Transactions:
                     raise error from found
             raise
 
-    async def send_offsets(
-        self,
-        offsets: Mapping[Name, int],
-        group_id: str,
-        *,
-        generation_id: int,
-        member_id: str,
-        group_instance_id: str | None,
-    ) -> None:
+    async def send_offsets(self, offsets: Offsets, group: GroupMetadata) -> None:
         """Commit a group's offsets with the transaction. Raises `KafkaError`, `ClientError`."""
         self._state.require(State.OPEN)
-        if not offsets:
-            return
         topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
-        for (topic, partition), offset in sorted(offsets.items()):
-            part = TxnOffsetCommitRequestPartition(partition, offset, -1, "")
+        for (topic, partition), at in sorted(checked_offsets(offsets).items()):
+            part = TxnOffsetCommitRequestPartition(
+                partition, at.offset, at.leader_epoch, at.metadata
+            )
             topics.setdefault(topic, []).append(part)
+        if not topics:
+            return
+        group_id, generation_id, member_id, group_instance_id = group
         producer_id, epoch = self._core.identity
         request = TxnOffsetCommitRequest(
             transactional_id=self._id,

@@ -1,0 +1,76 @@
+"""The values of an offset commit, shared by the consumer and by transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, SupportsIndex, TypeAlias
+
+TopicPartition: TypeAlias = tuple[str, int]
+
+
+class OffsetAndMetadata(NamedTuple):
+    """A position to commit, or one that was committed."""
+
+    offset: int
+    metadata: str = ""
+    leader_epoch: int = -1
+
+
+class GroupMetadata(NamedTuple):
+    """A consumer's identity in its group. The coordinator refuses a transactional offset commit that
+    carries an outdated one (KIP-447). `generation_id` is the member epoch under KIP-848."""
+
+    group_id: str
+    generation_id: int = -1
+    member_id: str = ""
+    group_instance_id: str | None = None
+
+
+Offsets: TypeAlias = Mapping[TopicPartition, int | OffsetAndMetadata]
+
+
+def checked_partition(name: object) -> TopicPartition:
+    """`name` as (topic, number). Raises `TypeError` or `ValueError` for anything else."""
+    if isinstance(name, tuple | list) and len(name) == 2:
+        topic, number = name
+        if isinstance(topic, str) and isinstance(number, SupportsIndex):
+            if not 0 <= number.__index__() < 1 << 31:
+                raise ValueError(f"{topic}: {number} is not a partition number")
+            return topic, number.__index__()
+    raise TypeError(f"a partition is (topic, number), not {name!r}")
+
+
+def checked_partitions(names: Iterable[object]) -> list[TopicPartition]:
+    """`checked_partition` for each of `names`."""
+    if isinstance(names, str | bytes):
+        raise TypeError(f"a partition is (topic, number), not {names!r}")
+    return [checked_partition(name) for name in names]
+
+
+def checked_offsets(offsets: Offsets) -> dict[TopicPartition, OffsetAndMetadata]:
+    """A caller's offsets in one form. Raises `TypeError`, `ValueError`."""
+    if not isinstance(offsets, Mapping):
+        raise TypeError(f"offsets are a dict of (topic, partition): offset, not {offsets!r}")
+    found = {}
+    for given, at in offsets.items():
+        name = checked_partition(given)
+        offset, metadata, epoch = at if isinstance(at, OffsetAndMetadata) else (at, "", -1)
+        if not isinstance(offset, SupportsIndex) or not isinstance(metadata, str | None):
+            raise TypeError(f"{name[0]}-{name[1]}: {at!r} is not a number or an OffsetAndMetadata")
+        if not 0 <= offset.__index__() < 1 << 63:
+            raise ValueError(f"{name[0]}-{name[1]}: {offset} is no offset")
+        found[name] = OffsetAndMetadata(offset.__index__(), metadata or "", epoch)
+    return found
+
+
+def group_of(
+    group: str | GroupMetadata, generation_id: int, member_id: str, group_instance_id: str | None
+) -> GroupMetadata:
+    """The two ways to name a group member in a transaction, as one. Raises `TypeError`."""
+    if isinstance(group, str):
+        return GroupMetadata(group, generation_id, member_id, group_instance_id)
+    if not isinstance(group, GroupMetadata):
+        raise TypeError(f"pass consumer.group_metadata() or a group id, not {group!r}")
+    if (generation_id, member_id, group_instance_id) != (-1, "", None):
+        raise TypeError("a GroupMetadata already has the generation, member id and instance id")
+    return group
