@@ -113,9 +113,6 @@ class Span(Protocol):
         Raises `OSError`, and `EOFError` when the file has lost some of them.
         """
 
-    def read_into(self, buffer: memoryview) -> None:
-        """Fill a buffer of as many bytes. Raises as `read`."""
-
     def send(self, descriptor: int) -> int:
         """Hand a socket that does not block what it takes; returns how many bytes that are.
 
@@ -207,17 +204,6 @@ class Disk(Protocol):
         """(total, usable) bytes of the volume that holds `path`."""
 
 
-class Patience(Protocol):
-    """Tells one who works in many turns of the loop when to let others pass."""
-
-    @property
-    def lets_pass(self) -> bool:
-        """Whether to do nothing in this turn."""
-
-    def worked(self) -> None:
-        """Something was done in this turn."""
-
-
 class Transport(Protocol):
     """The sending half of one connection, in the shape of asyncio's transports."""
 
@@ -244,9 +230,6 @@ class Transport(Protocol):
 
     def get_write_buffer_size(self) -> int:
         """Bytes queued and not yet taken by the kernel."""
-
-    def give_way(self, patience: Patience) -> None:
-        """What this client sends next may wait for what others send (`host/giving_way.py`)."""
 
     def expect(self, n: int) -> None:
         """Less than `n` bytes are of no use: wait for so many before delivering any, as far as the

@@ -141,7 +141,7 @@ BUGS = (
     Bug(
         "the next request waits for the one behind it",
         "Who once sent byte by byte is read late for ever: the kernel goes on collecting.",
-        "server/network/framing.py",
+        "server/network/connection.py",
         "self._expect(frame, 1)\n",
         "self._memory.limit\n",
         (TRICKLE + "test_who_sends_byte_by_byte_is_read_when_the_rest_is_there",),
@@ -176,7 +176,7 @@ BUGS = (
     Bug(
         "a read is begun in one go",
         "Thousands of small requests of one read hold the loop together.",
-        "server/network/framing.py",
+        "server/network/connection.py",
         "left -= 1",
         "pass",
         (FRAMING + "test_one_read_begins_few_requests_in_each_turn_of_the_loop",),
@@ -247,8 +247,8 @@ BUGS = (
         "members wait when they are gone",
         "The connection of a member that is gone stays open until the others have joined.",
         "server/network/connection.py",
-        "elif self.outbox.transport is not None:",
-        "elif self.outbox.transport is None:",
+        "elif self.responses.transport is not None:",
+        "elif self.responses.transport is None:",
         (
             "tests/unit/server/test_connection_end.py"
             "::test_a_member_that_is_gone_does_not_wait_for_the_others",

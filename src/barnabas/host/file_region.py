@@ -49,12 +49,6 @@ class HostFileRegion:
             raise EOFError(f"the file ends {self._n - start - len(data)} bytes too early")
         return data
 
-    def read_into(self, buffer: memoryview) -> None:
-        """Fill a buffer. Raises `EOFError` when the file has lost some bytes."""
-        got = os.preadv(self._descriptor, [buffer], self._position)
-        if got < self._n:
-            raise EOFError(f"the file ends {self._n - got} bytes too early")
-
     def send(self, descriptor: int) -> int:
         """Hand a socket that does not block what it takes; returns how many bytes that are."""
         sent = 0

@@ -24,7 +24,6 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
-import select
 import socket
 import sys
 import termios
@@ -33,8 +32,7 @@ from contextlib import contextmanager, suppress
 from struct import Struct
 from typing import Any, Final, cast
 
-from barnabas.host.giving_way import GivingWay, PatientReads
-from barnabas.ports import Buffer, Patience, Span, StreamProtocol
+from barnabas.ports import Buffer, Span, StreamProtocol
 
 _IPV4_MAPPED = "::ffff:"
 _INT: Final = Struct("i")
@@ -57,14 +55,10 @@ class StreamTransport:
 
     __slots__ = (
         "_descriptor",
-        "_protocol",
-        "_reads",
         "_transport",
-        "_way",
         "abort",
         "close",
         "get_write_buffer_size",
-        "give_way",
         "local",
         "pause_reading",
         "peer",
@@ -73,13 +67,8 @@ class StreamTransport:
         "writelines",
     )
 
-    def __init__(
-        self, transport: asyncio.Transport, protocol: StreamProtocol, way: GivingWay
-    ) -> None:
+    def __init__(self, transport: asyncio.Transport) -> None:
         self._transport = transport
-        self._protocol = protocol
-        self._way = way
-        self._reads: PatientReads | None = None
         self.write: Callable[[Buffer], None] = transport.write
         self.writelines: Callable[[Sequence[Buffer]], None] = transport.writelines
         self.pause_reading: Callable[[], None] = transport.pause_reading
@@ -87,7 +76,6 @@ class StreamTransport:
         self.close: Callable[[], None] = transport.close
         self.abort: Callable[[], None] = transport.abort
         self.get_write_buffer_size: Callable[[], int] = transport.get_write_buffer_size
-        self.give_way: Callable[[Patience], None] = self._begin_to_give_way
         self.peer = _address(transport.get_extra_info("peername"))
         self.local = _address(transport.get_extra_info("sockname"))
         #: Open until `disarm`. -1: what is sent has to pass through the transport.
@@ -121,14 +109,6 @@ class StreamTransport:
         if sent < len(data):
             self._transport.write(memoryview(data)[sent:])
 
-    def _begin_to_give_way(self, patience: Patience) -> None:
-        """Read from it after others for some time, this time and whenever it is asked to."""
-        if self._descriptor >= 0 and hasattr(select, "epoll"):
-            reads = PatientReads(self._way, self._transport, self._descriptor, self._protocol)
-            self._reads, self.give_way = reads, reads.begin
-            self.pause_reading, self.resume_reading = reads.pause, reads.resume
-            reads.begin(patience)
-
     def expect(self, n: int) -> None:
         """Let the kernel wait for `n` bytes, or the end, before it wakes the loop (not through TLS)."""
         if self._descriptor >= 0:
@@ -148,12 +128,9 @@ class StreamTransport:
 
     def disarm(self) -> None:
         """The connection is lost: from now on nothing has an effect (uvloop would raise)."""
-        if self._reads is not None:
-            self._way.end(self._descriptor)
         self._descriptor = -1
         self.write = self.writelines = _ignore
         self.pause_reading = self.resume_reading = self.close = self.abort = _ignore
-        self.give_way = _ignore
         self.get_write_buffer_size = _zero
 
 
@@ -172,7 +149,6 @@ class _Adapter(asyncio.BufferedProtocol):
         "_inner",
         "_transport",
         "_unlocked",
-        "_way",
         "buffer_updated",
         "eof_received",
         "get_buffer",
@@ -180,10 +156,9 @@ class _Adapter(asyncio.BufferedProtocol):
         "resume_writing",
     )
 
-    def __init__(self, inner: StreamProtocol, way: GivingWay, unlocked: bool) -> None:
+    def __init__(self, inner: StreamProtocol, unlocked: bool) -> None:
         self._inner = inner
         self._unlocked = unlocked
-        self._way = way
         # Slots shadow the base's methods: the loop finds the inner bound methods right here.
         bind: Any = self
         bind.get_buffer = inner.get_buffer
@@ -195,7 +170,7 @@ class _Adapter(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports have the shape, not the base class
         plain = cast(asyncio.Transport, transport)
-        self._transport = StreamTransport(plain, self._inner, self._way)
+        self._transport = StreamTransport(plain)
         if self._unlocked:
             self._transport.unlock_writes()
         self._inner.connection_made(self._transport)
@@ -248,15 +223,14 @@ class HostNetwork:
     node on the same machine may last as long as that node has the processor: a millisecond.
     """
 
-    __slots__ = ("_background", "_loop", "_way")
+    __slots__ = ("_background", "_loop")
 
     def __init__(self, loop: asyncio.AbstractEventLoop, *, background: bool = False) -> None:
         self._loop = loop
         self._background = background
-        self._way = GivingWay(loop)
 
     def _adapter(self, factory: Callable[[], StreamProtocol]) -> _Adapter:
-        return _Adapter(factory(), self._way, self._background)
+        return _Adapter(factory(), self._background)
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50

@@ -20,7 +20,7 @@ from barnabas.server.controller.config_size_limit import ConfigSizeLimit
 from barnabas.server.controller.producer_ids import ProducerIdAllocator
 from barnabas.server.coordinators.registry import Coordinators
 from barnabas.server.monitoring.limit_log import Refusals
-from barnabas.server.network.memory_budget import MemoryBudget
+from barnabas.server.network.memory_budget import budgets
 from barnabas.server.replicas.fetch_sessions import FetchSessionCache
 from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
@@ -29,11 +29,11 @@ from barnabas.server.requests.authorization import Authorization
 from barnabas.server.requests.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Mutations, Quotas
 from barnabas.server.requests.request_times import RequestRecorder
-from barnabas.server.requests.response_limiter import GATE_OF, GATES, ResponseLimiter
-from barnabas.server.scheduling.crowd import Crowd
-from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.requests.response_limiter import ResponseLimiters
+from barnabas.server.scheduling.cpu_throttle import CpuThrottle
 from barnabas.server.scheduling.meter import Metered
-from barnabas.server.scheduling.slices import Slices
+from barnabas.server.scheduling.scheduler import CLIENT, Scheduler
+from barnabas.server.scheduling.time_slicing import TimeSlicer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.allocate_producer_ids_request import AllocateProducerIdsRequest
 from barnabas.wire.uuids import to_hyphenated
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from barnabas.log.directory import LogDirectory
     from barnabas.replication.metadata_log import MetadataLog
     from barnabas.server.network.connection import Connection
-    from barnabas.server.replicas.foresight import Foresight
     from barnabas.server.requests.request import Request
 
 log = logging.getLogger("barnabas.server")
@@ -72,7 +71,7 @@ class Broker:
         settings: ControllerSettings,
         authorizer: Authorizer,
         quotas: Quotas,
-        foreground: Foreground,
+        scheduler: Scheduler,
         *,
         on_storage_failure: Callable[[HostedPartition, Exception], None],
     ) -> None:
@@ -94,8 +93,6 @@ class Broker:
         self.partitions = replica_manager.partitions
         self.allowed = Authorization(authorizer)
         self.quotas = quotas
-        #: Made for the first client that reads on.
-        self.foresight: Foresight | None = None
         self.sessions = FetchSessionCache(
             config.get_int("max.incremental.fetch.session.cache.slots"), ports.random.below
         )
@@ -104,13 +101,14 @@ class Broker:
         self.partitions.on_open = self.producer_room.watch
         self.fetch_max_bytes = config.get_int("fetch.max.bytes")
         queued = config.get_int("queued.max.request.bytes")
-        #: What the connections of all listeners may hold together.
-        self.memory = MemoryBudget(queued if queued > 0 else RECEIVE_BYTES, ports.machine.resize)
+        #: What the connections of each traffic class may hold together, and the clients' share.
+        self.budgets = budgets(queued if queued > 0 else RECEIVE_BYTES, ports.machine.resize)
+        self.memory = self.budgets[CLIENT]
         #: Monotonic milliseconds at the next sweep: "now" for time-outs, which so are never early.
         self.coarse_ms = self.clock.monotonic_ms() + SWEEP_INTERVAL_MS
-        self.foreground = foreground
-        self.call_soon = foreground.soon
-        self.crowd = Crowd(self.clock, foreground)
+        self.scheduler = scheduler
+        self.call_soon = scheduler.soon
+        self.cpu_throttle = CpuThrottle(self.clock)
         self._random_below = ports.random.below
         self._wildcards = {e.name for e in config.advertised_broker_listeners if e.everywhere}
         self._storage_failed = on_storage_failure
@@ -123,8 +121,8 @@ class Broker:
         self.metadata_waiters: dict[Callable[[], None], None] = {}
         metadata.on_progress(self._metadata_progress)
         self._random_bytes = ports.random.bytes
-        self.slices = Slices(ports.clock, foreground, ports.machine.make_much)
-        self._gates = [ResponseLimiter(self) for _ in range(GATES)]
+        self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.make_much)
+        self.response_limiter = ResponseLimiters(self).of
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
@@ -144,10 +142,6 @@ class Broker:
         """The committed metadata."""
         return self.metadata.image
 
-    def gate(self, request: Request) -> ResponseLimiter:
-        """Where the answer to a request waits for its turn, if it is large."""
-        return self._gates[GATE_OF.get(request.api_key, 0)]
-
     # -- tasks -----------------------------------------------------------------------------------
 
     def spawn(self, work: Coroutine[Any, Any, None], request: Request | None = None) -> None:
@@ -156,15 +150,18 @@ class Broker:
         Where `work` answers `request`, a failure closes the connection: else its client, and what
         the client sent behind it, would wait for ever.
         """
-        meter = None if request is None else request.connection.outbox.meter
+        meter = None if request is None else request.connection.responses.meter
         if meter is not None:
             work = Metered(work, meter)
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = request
+        if request is not None and request.connection.traffic_class != CLIENT:
+            self.slices.priorities[task] = request.connection.traffic_class
         task.add_done_callback(self._task_done)
 
     def _task_done(self, task: asyncio.Task[None]) -> None:
         request = self._tasks.pop(task, None)
+        self.slices.priorities.pop(task, None)
         if not task.cancelled() and task.exception() is not None:
             log.error("a bug of ours: a task failed", exc_info=task.exception())
             if request is not None:

@@ -37,7 +37,7 @@ from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.requests.limits import SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Quotas
-from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.scheduling.scheduler import Scheduler
 from barnabas.server.storage.compaction import follow_configs, make_cleaner
 from barnabas.server.storage.directories import (
     Directories,
@@ -173,8 +173,8 @@ class Node:
         self.failed = asyncio.get_running_loop().create_future()
         await self._open_monitor()
         await self._open_directories()
-        foreground = Foreground(asyncio.get_running_loop().call_soon)
-        manager, maintenance = self._make_manager(foreground)
+        scheduler = Scheduler(self._ports.clock, asyncio.get_running_loop().call_soon)
+        manager, maintenance = self._make_manager(scheduler)
         replica_manager = self._replica_manager = ReplicaManager(config, manager)
         await ports.executor.run(lambda: manager.load(self._opened.logs))
         if self._opened.metadata.offline is not None:
@@ -204,7 +204,7 @@ class Node:
             settings,
             self._authorizer,
             quotas,
-            foreground,
+            scheduler,
             on_storage_failure=self._read_failed,
         )
         listeners = self._listeners = SocketServer(
@@ -294,14 +294,14 @@ class Node:
         assert self._directories is not None
         return self._directories
 
-    def _make_manager(self, foreground: Foreground) -> tuple[LogManager, LogMaintenance]:
+    def _make_manager(self, scheduler: Scheduler) -> tuple[LogManager, LogMaintenance]:
         ports, config = self._ports, self.config
         manager = LogManager(
             ports.disk,
             ports.executor,
             ports.clock,
             ports.random,
-            schedule=foreground.soon,
+            schedule=scheduler.soon,
             config_for=lambda topic: self._replica_manager.log_config(topic),
             on_offline=self._directory_failed,
             max_open_files=self._max_open_files,

@@ -90,8 +90,8 @@ async def _close_sockets(node: Node) -> None:
         for connection in list(context.connections):
             connection.backlog.clear()  # what has arrived is not carried out any more
             connection.pending.clear()
-            if connection.outbox.transport is not None:
-                connection.outbox.transport.abort()
+            if connection.responses.transport is not None:
+                connection.responses.transport.abort()
         # uvloop's own end takes open sockets amiss.
         while context.connections:
             await asyncio.sleep(0)

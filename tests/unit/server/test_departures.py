@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from barnabas.server.network.connection import Connection
 from barnabas.server.requests.limits import MEMBER_GONE_MS
-from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire.headers import request_frame
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.metadata_request import MetadataRequest

@@ -160,9 +160,9 @@ def leave_answers_unread(s: Session) -> None:
     connection = Server().connection
     for api_key in (0, *GATE_OF):
         request = Request(connection, bytearray(), api_key, 0, 1, 0)
-        gate = s.broker.gate(request)
+        gate = s.broker.response_limiter(request)
         assert gate.claim(request)
-        connection.outbox.add(b"unread")
+        connection.responses.add(b"unread")
         gate.end(request)
     s.broker.memory.unsent += UNSENT_BYTES
 
@@ -198,7 +198,7 @@ def test_what_a_client_that_is_gone_had_sent_behind_its_question_is_let_go() -> 
         desk.feed(frame(METADATA, 1) + frame(METADATA, 2))
         desk.connection.connection_lost(None)
         assert desk.memory.used
-        assert not await s.broker.gate(desk.parked[0]).begin(desk.parked[0], None)
+        assert not await s.broker.response_limiter(desk.parked[0]).begin(desk.parked[0], None)
         assert desk.memory.used == 0
 
     calm(scenario)
@@ -209,8 +209,8 @@ def test_bytes_that_several_clients_have_not_taken_count_once() -> None:
     body = Body("question", 0, [bytes(UNSENT_NOTED_BYTES)])
     clients = [desk.connection, desk.connect()[0]]
     for connection in clients:
-        connection.outbox.add(Common(Request(connection, bytearray(), 3, 12, 1, 0), body))
+        connection.responses.add(Common(Request(connection, bytearray(), 3, 12, 1, 0), body))
     for left, connection in ((2, clients[0]), (1, clients[1])):
         assert desk.memory.unsent == body.size + left * CORRELATION_BYTES
-        connection.outbox.unblock()
+        connection.responses.unblock()
     assert desk.memory.unsent == 0

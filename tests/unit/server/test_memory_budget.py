@@ -274,31 +274,31 @@ def test_answers_that_have_left_do_not_add_up_against_a_fast_reader(
         answer(server, 3_000_000)
         assert server.memory.unsent == 3_000_000
         left = 0
-        server.connection.outbox.look()
+        server.connection.responses.look()
         assert server.memory.unsent == 0
 
 
 def test_who_takes_large_answers_gets_larger_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server()
-    outbox = server.connection.outbox
+    responses = server.connection.responses
     taken = [50_000, 400_000]
     for number, size in enumerate(taken):
-        assert outbox.room >= size
-        outbox.add([bytes(size)])
-        room = outbox.room
-        outbox.look()
-        assert outbox.room == room, "it has not left"
-        outbox.clear()
-        outbox.transport = server.transport
+        assert responses.room >= size
+        responses.add([bytes(size)])
+        room = responses.room
+        responses.look()
+        assert responses.room == room, "it has not left"
+        responses.clear()
+        responses.transport = server.transport
         answer(server, size)
-        outbox.look()
-        assert outbox.room == FETCH_GROWTH * taken[number]
+        responses.look()
+        assert responses.room == FETCH_GROWTH * taken[number]
     answer(server, 1_000)
-    assert not outbox.large, "small answers tell nothing, and cost no look"
+    assert not responses.large, "small answers tell nothing, and cost no look"
     answer(server, 3_000_000)
     monkeypatch.setattr(server.transport, "unacknowledged", lambda: 1)
-    outbox.look()
-    assert outbox.room == FETCH_FIRST_BYTES
+    responses.look()
+    assert responses.room == FETCH_FIRST_BYTES
 
 
 def test_what_no_other_answer_can_join_leaves_at_once() -> None:
@@ -311,7 +311,7 @@ def test_what_no_other_answer_can_join_leaves_at_once() -> None:
 
 def test_who_has_taken_a_large_answer_is_not_asked_at_each(monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server()
-    outbox = server.connection.outbox
+    responses = server.connection.responses
     asked: list[int] = []
 
     def unacknowledged() -> int:
@@ -321,12 +321,12 @@ def test_who_has_taken_a_large_answer_is_not_asked_at_each(monkeypatch: pytest.M
     monkeypatch.setattr(server.transport, "unacknowledged", unacknowledged)
     for _ in range(1 + 3 * FETCH_SPARED):
         answer(server, 50_000)
-        outbox.look()
+        responses.look()
     assert len(asked) == 4
-    outbox.block()
-    outbox.unblock()
+    responses.block()
+    responses.unblock()
     answer(server, 50_000)
-    outbox.look()
+    responses.look()
     assert len(asked) == 5, "it was slow once"
 
 

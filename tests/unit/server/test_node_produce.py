@@ -13,7 +13,7 @@ from barnabas.records.batch import read_header
 from barnabas.records.compression import Codec
 from barnabas.server.handlers.produce import REFUSED_KIB_NS
 from barnabas.server.requests.limits import BULK_BYTES
-from barnabas.server.scheduling.slices import CREDIT_NS, SHARE
+from barnabas.server.scheduling.time_slicing import CREDIT_NS, SHARE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse

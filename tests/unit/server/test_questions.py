@@ -11,7 +11,7 @@ from barnabas.server.handlers import list_groups
 from barnabas.server.requests import response_limiter
 from barnabas.server.requests.dispatch import PIECE_BYTES
 from barnabas.server.requests.limits import RECOUNT_MS, UNSENT_BYTES
-from barnabas.server.requests.read_only import SMALL_BYTES, SMALL_ELEMENTS
+from barnabas.server.requests.response_limiter import SMALL_BYTES, SMALL_ELEMENTS
 from barnabas.wire.apis import API
 from barnabas.wire.message import Message
 from barnabas.wire.messages.describe_groups_request import DescribeGroupsRequest

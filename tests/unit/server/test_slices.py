@@ -6,11 +6,12 @@ from collections.abc import Generator, Sized
 from typing import Any
 
 import pytest
+from barnabas.server.scheduling.turns import LOOKS, Turns
 
 from barnabas.server.handlers import DECODED
 from barnabas.server.requests.limits import ELEMENTS_OF
 from barnabas.server.requests.request import Request
-from barnabas.server.scheduling.slices import (
+from barnabas.server.scheduling.time_slicing import (
     CALM_MS,
     CREDIT_NS,
     DEBTORS,
@@ -22,7 +23,6 @@ from barnabas.server.scheduling.slices import (
     long_lists,
     taken,
 )
-from barnabas.server.scheduling.turns import LOOKS, Turns
 from barnabas.wire import codec
 from barnabas.wire.apis import API
 from barnabas.wire.layout import Where, place

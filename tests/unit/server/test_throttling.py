@@ -203,7 +203,7 @@ def test_the_time_of_requests_is_charged_while_there_is_a_quota_on_it() -> None:
     server.feed(frame(METADATA, 0))
     server.limit(producer_byte_rate=1)
     server.feed(frame(METADATA, 1))
-    assert server.connection.outbox.meter is None
+    assert server.connection.responses.meter is None
     server.limit(request_percentage=3.0)
     # 3 % are 300 ms in ten seconds; 450 ms are 4.5 %, which takes five seconds to get right, but
     # one request is never charged more than a window.
@@ -212,9 +212,9 @@ def test_the_time_of_requests_is_charged_while_there_is_a_quota_on_it() -> None:
     server.clock.advance(1000)
     assert numbers(server)[-1] == 5
     other, _ = server.connect()
-    assert other.outbox.meter is not None
+    assert other.responses.meter is not None
     server.limit(producer_byte_rate=1)
-    assert other.outbox.meter is server.connection.outbox.meter is None
+    assert other.responses.meter is server.connection.responses.meter is None
 
 
 def test_the_time_after_an_answer_is_charged_with_the_next() -> None:

@@ -7,7 +7,7 @@ a large request done, whose answer nobody has seen.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, MutableMapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from itertools import chain
@@ -20,8 +20,7 @@ from barnabas.metadata.controller.decision import (
 )
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps, paced
-from barnabas.server.scheduling.slices import pieces
-from barnabas.server.scheduling.wide import table
+from barnabas.server.scheduling.time_slicing import pieces
 from barnabas.wire.errors import KafkaError
 
 if TYPE_CHECKING:
@@ -114,7 +113,7 @@ async def _cut(
     if len(items) == 1:
         return [items], weigh(items[0])
     slices = broker.slices
-    first: MutableMapping[object, Item] = table(len(items))
+    first: dict[object, Item] = {}
     again: dict[object, list[Item]] = {}
     async for item in slices.each(items):
         key = name(item)
@@ -125,7 +124,6 @@ async def _cut(
         if sum(given(each) == said for each in same) < ENOUGH:
             same.append(item)
     once = [first[key] async for key in slices.each(first) if key not in again]
-    await slices.drop(first)
     parts: list[Sequence[Item]] = []
     total = 0
 

@@ -11,7 +11,6 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.security.operations import Operation
 from barnabas.server.controller.chunked_changes import decide_in_parts
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -154,4 +153,4 @@ async def decide(
         refuse=refuse,
         count=count,
     )
-    return await broker.slices.join(taken(answers))
+    return await broker.slices.join(answers)

@@ -10,7 +10,6 @@ from barnabas.metadata.controller.topics import create_topics_in_steps, partitio
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps
 from barnabas.server.controller.chunked_changes import decide_in_parts, refuse_in_parts
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import (
@@ -53,7 +52,7 @@ async def create(
             refuse=_refuse,
             count=count,
         )
-    topics = await broker.slices.join(each.topics for each in taken(answers))
+    topics = await broker.slices.join(each.topics for each in answers)
     return CreateTopicsResponse(topics=topics)
 
 

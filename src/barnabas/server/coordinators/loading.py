@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from barnabas.coordinator.effects import Shard
     from barnabas.ports import Buffer, Clock, Executor
     from barnabas.server.replicas.partition import HostedPartition
-    from barnabas.server.scheduling.turns import Turn
+    from barnabas.server.scheduling.scheduler import Job
 
 log = logging.getLogger("barnabas.server")
 
@@ -44,21 +44,21 @@ class Doors(NamedTuple):
 
 
 async def load_shard(
-    hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, turn: Turn
+    hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, job: Job
 ) -> int:
     """Replay everything in the partition; the number of records.
 
     What cannot be understood is left out with a warning, as Kafka does. Raises `KafkaError` when the
     partition is no longer served, `OSError` and `LogDamaged` from reading it.
     """
-    return await _Load(hosted, shard, types, doors, turn).run()
+    return await _Load(hosted, shard, types, doors, job).run()
 
 
 class _Load:
-    """One load. The loop is its own from `Turn.begin` until the turn is over."""
+    """One load. It runs in the time slices of its job."""
 
     def __init__(
-        self, hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, turn: Turn
+        self, hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, job: Job
     ) -> None:
         self._hosted = hosted
         self._topic = str(hosted.topic)
@@ -66,26 +66,26 @@ class _Load:
         self._bulk = shard if isinstance(shard, BulkShard) else None
         self._types = types
         self._doors = doors
-        self._turn = turn
+        self._job = job
 
     async def run(self) -> int:
         """See `load_shard`."""
         source = self._hosted.log
         offset, done = source.log_start_offset, 0
         if offset < source.end_offset:
-            await self._turn.begin()
+            await self._job.next_slice()
         while offset < source.end_offset:
             if self._hosted.error():
                 raise KafkaError(self._hosted.error())
             if source.written_offset < source.end_offset:
                 # Another coordinator has just appended its marker.
                 await self._doors.clock.sleep(1)
-                await self._turn.begin()
+                await self._job.next_slice()
                 continue
             found = read(source, offset, READ_BYTES, source.written_offset, at_least_one=True)
             if isinstance(found, ColdRead):
                 found = await found.run(self._doors.executor)
-                await self._turn.begin()
+                await self._job.next_slice()
             begun = offset
             for position, header in iter_batches(found.data):
                 if header.next_offset <= offset:
@@ -104,20 +104,20 @@ class _Load:
                 await self._payload(data, position, header), header.records_count, RECORDS_AT_ONCE
             ):
                 pieces.append(columns)
-                if self._turn.over:
+                if self._job.expired():
                     await self._pause()
         except CorruptRecord as error:
             log.warning("%s: a batch at %d is left out: %s", self._topic, header.base_offset, error)
             return 0
         for columns in pieces:
             self._replay_piece(header, columns)
-            if self._turn.over:
+            if self._job.expired():
                 await self._pause()
         return sum(len(columns.keys) for columns in pieces)
 
     async def _pause(self) -> None:
         self._doors.keep()
-        await self._turn.begin()
+        await self._job.next_slice()
 
     async def _payload(self, data: Buffer, position: int, header: BatchHeader) -> bytes:
         """The records of a batch, inflated. Raises `CorruptRecord`."""
@@ -125,7 +125,7 @@ class _Load:
         if header.codec == 0 or header.size <= INFLATE_HERE_BYTES:
             return work()
         payload = await self._doors.executor.run(work)
-        await self._turn.begin()
+        await self._job.next_slice()
         return payload
 
     def _replay_piece(self, header: BatchHeader, columns: Columns) -> None:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, MutableMapping
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.replicas.append import append_own
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -51,14 +50,14 @@ class _Committed:
 
 async def write_markers(
     broker: Broker, marker: Marker, places: Collection[Place], *, own: bool = True
-) -> MutableMapping[Place, ErrorCode]:
+) -> dict[Place, ErrorCode]:
     """Append a marker to each partition, a few in each turn of the loop, and wait until all are
     committed. `own`: it comes from this node's coordinator, not from a request.
 
     Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
     NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
     """
-    results: MutableMapping[Place, ErrorCode] = table(len(places))
+    results: dict[Place, ErrorCode] = {}
     waiting: list[tuple[Place, _Committed]] = []
     async for place in broker.slices.each(places, at_once=AT_ONCE):
         found = broker.partitions.get(*place)

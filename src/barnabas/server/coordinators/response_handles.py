@@ -44,7 +44,7 @@ class RequestHandle:
         out = encode_response(request, response, flexible)
         if len(out) <= PIECE_BYTES:
             request.respond(out)
-        elif request.connection.outbox.has_no_room:
+        elif request.connection.responses.has_no_room:
             # A member can ask for its megabyte again and again, on many connections.
             request.close("its large answer finds no room, since clients do not read theirs")
         else:

@@ -19,6 +19,7 @@ from barnabas.server.coordinators.loading import Doors, client_error, load_shard
 from barnabas.server.coordinators.timers import Timers
 from barnabas.server.replicas.append import append_own
 from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.scheduling.scheduler import BACKGROUND
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
@@ -329,7 +330,7 @@ class CoordinatorRuntime(Generic[S]):
             if response is _KNOWN or len(replies) == 1:
                 ticket.answer(response)
             else:
-                self._broker.crowd.add(partial(ticket.answer, response))
+                self._broker.scheduler.defer(partial(ticket.answer, response))
         for each in safe:
             for order in each.orders:
                 assert self._order is not None
@@ -429,7 +430,7 @@ class CoordinatorRuntime(Generic[S]):
         slot.epoch = hosted.replica.leader_epoch
         try:
             doors = Doors(broker.executor, broker.clock, broker.keep)
-            turn = broker.coordinators.turns.join(lambda: bool(slot.waiting))
+            turn = broker.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
             count = await load_shard(hosted, slot.shard, self._types, doors, turn)
         except KafkaError as failure:
             error = failure.code
@@ -448,7 +449,7 @@ class CoordinatorRuntime(Generic[S]):
         self._carry_out(slot, slot.shard.activate(self.now()))
         waiting, slot.waiting = slot.waiting, []
         for request in waiting:
-            self._broker.crowd.add(partial(self.run_on, slot.number, *request))
+            self._broker.scheduler.defer(partial(self.run_on, slot.number, *request))
 
     def _waited(self, slot: Slot[S]) -> None:
         """Those who wait for the shard have waited long enough."""

@@ -6,17 +6,15 @@ that it alone needs: a node starts in a quarter of a second.
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
-from barnabas.wire.apis import API
+from barnabas.wire.apis import API, keys
 
-_READS: Final = re.compile(r"^(Describe|Find|List|OffsetF)|Describe$")
-#: Those that only read, by their names, so that a new one is among them. Their handlers may be broken
-#: off and run again (`questions.py`).
-QUESTIONS: Final = frozenset(api.key for api in API.values() if _READS.search(api.name))
-#: With them those whose handlers change something, and ask for the gate of large answers themselves.
-GATED: Final = QUESTIONS | {3, 19, 43}
+#: APIs whose large responses go through the response limiter: those that only read, and those whose
+#: handlers ask for it themselves.
+GATED: Final = {api.key for api in API.values() if api.read_only} | keys(
+    "Metadata", "CreateTopics", "ElectLeaders"
+)
 
 #: Everything that a node serves, by API key: the module. What is not built is not
 #: listed. A raw handler reads the frame itself; the others get a decoded message.
@@ -25,9 +23,9 @@ RAW: Final = {
     1: "barnabas.server.handlers.fetch",
 }
 #: Of the latter, those that clients repeat so often that there is a short way (`coordinators/repeats`).
-REPEATED: Final = frozenset({8, 12})
-#: Those that all members of a group send at the same time, and take turns (`crowd.py`).
-CROWDED: Final = frozenset({11, 13, 14, 68})
+REPEATED: Final = keys("OffsetCommit", "Heartbeat")
+#: Those that all members of a group send at the same time, and take turns (`scheduler.py`).
+DEFERRED: Final = keys("JoinGroup", "LeaveGroup", "SyncGroup", "ConsumerGroupHeartbeat")
 DECODED: Final = {
     2: "barnabas.server.handlers.list_offsets",
     3: "barnabas.server.handlers.metadata",

@@ -10,12 +10,11 @@ for a whole request of brokers CLUSTER_AUTHORIZATION_FAILED.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.controller.topics import INTERNAL_TOPICS
-from barnabas.server.scheduling.wide import Wide
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_partitions_to_txn_request import (
     AddPartitionsToTxnRequest,
@@ -73,7 +72,7 @@ async def _add(
     ):
         denied = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         return await _answer(broker, transaction, {}, denied)
-    refused: MutableMapping[Place, ErrorCode] = Wide()
+    refused: dict[Place, ErrorCode] = {}
     async for topic in broker.slices.each(transaction.topics):
         name = topic.name
         async for partition in broker.slices.each(topic.partitions):
@@ -82,9 +81,7 @@ async def _add(
             elif broker.image.topics.partition(name, partition) is None:
                 refused[name, partition] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     if refused:
-        result = await _answer(broker, transaction, refused, ErrorCode.OPERATION_NOT_ATTEMPTED)
-        await broker.slices.drop(refused)
-        return result
+        return await _answer(broker, transaction, refused, ErrorCode.OPERATION_NOT_ATTEMPTED)
     version = PLAIN if by_client else BUMPING
     try:
         answer: AddPartitionsToTxnResponse = await broker.coordinators.transactions.ask(

@@ -14,7 +14,6 @@ from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
 from barnabas.metadata.controller.reassignments import alter_reassignments
 from barnabas.security.operations import Operation
 from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -53,7 +52,7 @@ async def handle(
     answer = failed or answers[0]
     answer.responses = await merged(
         broker,
-        chain.from_iterable(each.responses for each in taken(answers)),
+        chain.from_iterable(each.responses for each in answers),
         lambda topic: topic.name,
     )
     return answer

@@ -16,7 +16,7 @@ from barnabas.groups.consumer.heartbeat import refuse_heartbeat
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import consumer_groups_enabled, context_of
 from barnabas.server.coordinators.response_handles import RequestHandle
-from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
 from barnabas.wire.messages.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse

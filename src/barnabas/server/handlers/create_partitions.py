@@ -15,7 +15,6 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps
 from barnabas.security.operations import Operation
 from barnabas.server.controller.chunked_changes import decide_in_parts
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,
@@ -81,7 +80,7 @@ async def _create(
         refuse=_refuse,
         count=count,
     )
-    results = await broker.slices.join(each.results for each in taken(answers))
+    results = await broker.slices.join(each.results for each in answers)
     return CreatePartitionsResponse(results=results)
 
 

@@ -32,7 +32,9 @@ async def handle(
     broker: Broker, request: Request, message: CreateTopicsRequest
 ) -> CreateTopicsResponse | None:
     """Create what the principal may create."""
-    if len(message.topics) > FEW and not await broker.gate(request).begin(request, None):
+    if len(message.topics) > FEW and not await broker.response_limiter(request).begin(
+        request, None
+    ):
         return None
     refused: list[CreatableTopicResult] = []
     if not broker.allowed.cluster(request, Operation.CREATE):

@@ -9,14 +9,12 @@ REQUEST_TIMED_OUT.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, Final
 
 from barnabas.log.retention import raise_log_start
 from barnabas.security.operations import Operation
 from barnabas.server.controller.topics import INTERNAL_TOPICS
 from barnabas.server.replicas.partition import HostedPartition
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_records_request import DeleteRecordsRequest
 from barnabas.wire.messages.delete_records_response import (
@@ -39,9 +37,9 @@ async def handle(
     """Raise log starts, and answer when that survives a crash."""
     # A partition that is named twice is answered once, for what was said last.
     slices = broker.slices
-    wanted: MutableMapping[str, MutableMapping[int, int]] = table(len(message.topics))
+    wanted: dict[str, dict[int, int]] = {}
     async for topic in slices.each(message.topics):
-        offsets = wanted.setdefault(topic.name, table(len(topic.partitions)))
+        offsets = wanted.setdefault(topic.name, {})
         async for part in slices.each(topic.partitions):
             offsets[part.partition_index] = part.offset
     topics: list[DeleteRecordsTopicResult] = []
@@ -72,7 +70,6 @@ async def handle(
             elif not in_time:
                 error = ErrorCode.REQUEST_TIMED_OUT
             answer.error_code = error
-    await slices.drop(wanted)
     return DeleteRecordsResponse(topics=topics)
 
 

@@ -14,7 +14,6 @@ from barnabas.metadata.controller.topic_deletion import delete_topics
 from barnabas.metadata.image import MetadataImage
 from barnabas.security.operations import Operation
 from barnabas.server.controller.chunked_changes import decide_in_parts
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
@@ -118,7 +117,7 @@ async def _delete(
         refuse=_refuse,
         count=count,
     )
-    results = await broker.slices.join(each.responses for each in taken(answers))
+    results = await broker.slices.join(each.responses for each in answers)
     return DeleteTopicsResponse(responses=results)
 
 

@@ -8,7 +8,7 @@ CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, THROTTLING_QUOTA_EXCEE
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,7 +24,6 @@ from barnabas.server.controller.config_access import (
     unknown_type,
 )
 from barnabas.server.monitoring import log_levels
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.limits import SLICE
 from barnabas.wire.messages.describe_configs_request import (
@@ -74,17 +73,17 @@ async def handle(
             )
 
         return DescribeConfigsResponse(results=await slices.map(refuse, message.resources))
-    distinct: MutableMapping[Any, DescribeConfigsResource] = table(len(message.resources))
+    distinct: dict[Any, DescribeConfigsResource] = {}
     async for each in slices.each(message.resources):
         keys = frozenset(each.configuration_keys or ())
         distinct[each.resource_type, each.resource_name, keys] = each
     large = len(distinct) > FEW or any(_is_whole_node(each) for each in distinct.values())
-    if large and not await broker.gate(request).begin(request, None):
+    if large and not await broker.response_limiter(request).begin(request, None):
         return None
     # Most configs are the same for all resources: one object for each.
     result = lru_cache(SHARED)(_result)
     results = []
-    told: MutableMapping[tuple[int, str], None] = table(len(distinct))
+    told: dict[tuple[int, str], None] = {}
     room = EXTRA_BYTES
     # A topic takes half a millisecond.
     async for resource in slices.each(distinct.values(), at_once=1):
@@ -100,8 +99,6 @@ async def handle(
             room -= sum(map(_size, results[-1].configs))
         else:
             told[key] = None
-    await slices.drop(told)
-    await slices.drop(distinct)
     return DescribeConfigsResponse(results=results)
 
 

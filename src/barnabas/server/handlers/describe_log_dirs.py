@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 from barnabas.log.usage import measure
 from barnabas.metadata.features import MV_CORDONED_LOG_DIRS
 from barnabas.security.operations import Operation
-from barnabas.server.scheduling.wide import Wide
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_log_dirs_request import DescribeLogDirsRequest
 from barnabas.wire.messages.describe_log_dirs_response import (
@@ -38,20 +37,18 @@ async def handle(
     """Every log directory with the sizes of the partitions that were asked for (null: of all)."""
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
         return DescribeLogDirsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-    asked: Wide[TopicPartition, None] | None = None
+    asked: dict[TopicPartition, None] | None = None
     if message.topics is not None:
-        asked = Wide()
+        asked = {}
         async for topic in broker.slices.each(message.topics):
             async for index in broker.slices.each(topic.partitions):
                 asked[topic.topic, index] = None
     results = [await _directory(broker, home, asked) for home in broker.log_directories]
-    if asked is not None:
-        await broker.slices.drop(asked)
     return DescribeLogDirsResponse(results=results)
 
 
 async def _directory(
-    broker: Broker, home: LogDirectory, asked: Wide[TopicPartition, None] | None
+    broker: Broker, home: LogDirectory, asked: dict[TopicPartition, None] | None
 ) -> DescribeLogDirsResult:
     failed = DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, home.path)
     if home.offline is not None:

@@ -6,13 +6,11 @@ NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.topic_names import check_topic_name
 from barnabas.security.operations import Operation
 from barnabas.server.controller.topics import made_when_used
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.describe_producers_request import DescribeProducersRequest
 from barnabas.wire.messages.describe_producers_response import (
@@ -34,7 +32,7 @@ async def handle(
     """The producers that each partition remembers, and their open transactions; each partition
     once, however often it is named."""
     topics = []
-    wanted: MutableMapping[str, list[int]] = table(len(message.topics))
+    wanted: dict[str, list[int]] = {}
     slices = broker.slices
     async for topic in slices.each(message.topics):
         wanted.setdefault(topic.name, []).extend(topic.partition_indexes)
@@ -47,7 +45,6 @@ async def handle(
             async for index in slices.each(await slices.distinct(asked))
         ]
         topics.append(TopicResponse(name, partitions))
-    await slices.drop(wanted)
     return DescribeProducersResponse(topics=topics)
 
 

@@ -53,7 +53,9 @@ async def handle(
     limit = max(1, min(limit, message.response_partition_limit))
     known = [broker.image.topics.by_name.get(name) for name in shown[:limit]]
     partitions = sum(len(topic.partitions) for topic in known if topic is not None)
-    if min(limit, partitions) > AT_ONCE and not await broker.gate(request).begin(request, None):
+    if min(limit, partitions) > AT_ONCE and not await broker.response_limiter(request).begin(
+        request, None
+    ):
         return None
     response = await _page(
         broker,

@@ -39,7 +39,9 @@ async def handle(
     if not broker.allowed.cluster(request, Operation.ALTER):
         denied = KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.")
         return _refused(request, message, denied)
-    if message.topic_partitions is None and not await broker.gate(request).begin(request, None):
+    if message.topic_partitions is None and not await broker.response_limiter(request).begin(
+        request, None
+    ):
         return None
     if not message.topic_partitions:
         try:

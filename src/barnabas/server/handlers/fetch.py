@@ -11,7 +11,6 @@ INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
 from __future__ import annotations
 
 from collections.abc import Generator
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation
@@ -26,11 +25,9 @@ from barnabas.server.replicas.fetch_sessions import (
     FetchSession,
     PartitionKey,
 )
-from barnabas.server.replicas.foresight import Foresight
-from barnabas.server.replicas.repeated_fetch import KnownFetch, learn
 from barnabas.server.requests.dispatch import read_large
 from barnabas.server.scheduling.meter import Longest
-from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.fetch_request import FetchRequest
@@ -57,62 +54,14 @@ def handle(broker: Broker, request: Request, message: FetchRequest | None = None
             reading = request.decode_in_slices(FetchRequest)
             broker.spawn(_large(broker, request, reading), request)
             return None
-        connection = request.connection
-        known = connection.known_fetch
-        message = None if known is None else known.decode(request)
-        if known is not None and message is not None:
-            return _read_on(broker, request, known, message)
         message = request.decode(FetchRequest)
-        if connection.outbox.large and not connection.on_controller:
-            connection.known_fetch = learn(request, message)
     connection = request.connection
-    if connection.outbox.large and not connection.on_controller:
-        connection.outbox.look()
+    if connection.responses.large and not connection.on_controller:
+        connection.responses.look()
     operation = _begin(broker, request, message)
     if isinstance(operation, DelayedFetch):
         return operation.start(message.max_wait_ms)
     return operation
-
-
-def _read_on(
-    broker: Broker, request: Request, known: KnownFetch, message: FetchRequest
-) -> Payload | None:
-    """A client asks as before, but for the offset: the answer may have been foreseen, and the next one may
-    be."""
-    outbox = request.connection.outbox
-    if outbox.large:
-        outbox.look()
-    foresight = broker.foresight
-    if foresight is None:
-        foresight = broker.foresight = Foresight(broker)
-    payload = foresight.answer(request, known, message.topics[0].partitions[0].fetch_offset)
-    if payload is None:
-        operation = _begin(broker, request, message)
-        if not isinstance(operation, DelayedFetch):
-            return operation
-        payload = operation.start(message.max_wait_ms)
-        known.following = -1 if payload is None else operation.following
-    if known.following >= 0 and message.session_epoch == FINAL_EPOCH:
-        work = partial(_foresee, broker, foresight, request, known, message)
-        broker.crowd.add(work if outbox.meter is None else partial(outbox.meter.run, work))
-    return payload
-
-
-def _foresee(
-    broker: Broker,
-    foresight: Foresight,
-    request: Request,
-    known: KnownFetch,
-    message: FetchRequest,
-) -> None:
-    """The answer to a request should have left: find out what the next one will be told."""
-    if request.connection.outbox.done or request.connection.gone:
-        return
-    if foresight.sent(known):
-        message.topics[0].partitions[0].fetch_offset = known.following
-        operation = _begin(broker, request, message)
-        if isinstance(operation, DelayedFetch):
-            foresight.make(known, operation)
 
 
 def _begin(
@@ -133,6 +82,8 @@ def _begin(
         return _refuse(request, message, ErrorCode.UNKNOWN_SERVER_ERROR)
     if replica_id >= 0 and not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
         return _refuse_follower(request, message)
+    if replica_id >= 0:
+        request.connection.promote()
     found = _session(broker, version, message)
     if isinstance(found, ErrorCode):
         throttle_ms = broker.quotas.fetched(request, 0) if broker.quotas.active else 0
@@ -163,7 +114,7 @@ async def _large(
     longest = Longest(broker.loop_cpu_ns)
     longest.begin()
     payload = handle(broker, request, message)
-    broker.slices.held(request.connection.peer[0], longest)
+    broker.cpu_throttle.charge_longest(request.connection, longest)
     if payload is not None:
         request.respond(payload)
     else:

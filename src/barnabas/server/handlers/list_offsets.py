@@ -10,7 +10,6 @@ isolation level that there is not.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from barnabas.log.errors import LogDamaged
@@ -18,7 +17,6 @@ from barnabas.log.timestamps import by_max_timestamp, by_timestamp, run_search
 from barnabas.security.operations import Operation
 from barnabas.server.replicas.delayed_fetch import READ_COMMITTED, READ_UNCOMMITTED
 from barnabas.server.replicas.partition import HostedPartition
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest
 from barnabas.wire.messages.list_offsets_response import (
@@ -49,7 +47,7 @@ _SINCE: Final = {
 EPOCHS_FROM: Final = 4
 DEBUG_CONSUMER: Final = -2
 
-Topics: TypeAlias = MutableMapping[str, MutableMapping[int, ListOffsetsPartitionResponse]]
+Topics: TypeAlias = dict[str, dict[int, ListOffsetsPartitionResponse]]
 Found = tuple[int, int, int]
 """(offset, timestamp, leader epoch), each -1 when there is none."""
 NOTHING: Final[Found] = (-1, -1, -1)
@@ -61,14 +59,14 @@ async def handle(
     """Offsets by time, or by one of the special timestamps."""
     known = message.isolation_level in (READ_UNCOMMITTED, READ_COMMITTED)
     slices = broker.slices
-    topics: Topics = table(len(message.topics))
+    topics: Topics = {}
     async for topic in slices.each(message.topics):
         allowed = broker.allowed.topic(request, Operation.DESCRIBE, topic.name)
         async for wanted in slices.each(topic.partitions):
             index = wanted.partition_index
             answers = topics.get(topic.name)
             if answers is None:
-                answers = topics[topic.name] = table(len(topic.partitions))
+                answers = topics[topic.name] = {}
             if not known:
                 answer = _error(index, ErrorCode.UNKNOWN_SERVER_ERROR)
             elif not allowed:
@@ -78,14 +76,12 @@ async def handle(
             else:
                 answer = await _partition(broker, request, message, topic.name, wanted)
             answers[index] = answer
-    response = ListOffsetsResponse(
+    return ListOffsetsResponse(
         topics=[
             ListOffsetsTopicResponse(name, await slices.map(answers.__getitem__, answers))
             async for name, answers in slices.each(topics.items())
         ]
     )
-    await slices.drop(topics)
-    return response
 
 
 async def _partition(

@@ -15,7 +15,6 @@ from collections.abc import (
     Hashable,
     Iterable,
     Iterator,
-    MutableMapping,
     Sequence,
     Set,
 )
@@ -27,7 +26,6 @@ from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.controller.topics import INTERNAL_TOPICS, leader_or_error, unknown_topic
 from barnabas.server.requests.authorization import CLUSTER_NAME, NOT_REQUESTED
 from barnabas.server.requests.response_limiter import AT_ONCE
-from barnabas.server.scheduling.wide import table
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.limits import SLICE
@@ -50,7 +48,9 @@ def handle(
     """Brokers, and the topics asked for (all of them for null, or for none in v0)."""
     asked = message.topics or ()
     if _is_large(broker.image.topics, None if _asks_all(request, message) else asked):
-        return _in_slices(broker, request, message, broker.gate(request).question(request))
+        return _in_slices(
+            broker, request, message, broker.response_limiter(request).cache_key(request)
+        )
     error = _check(request.api_version, {_form(each) for each in asked})
     if error:
         return _refuse(error, [_refusal(error, each) for each in asked])
@@ -85,7 +85,7 @@ def _is_large(topics: TopicsImage, asked: Sequence[MetadataRequestTopic] | None)
 async def _in_slices(
     broker: Broker, request: Request, message: MetadataRequest, question: Hashable
 ) -> MetadataResponse | None:
-    if not await broker.gate(request).begin(request, question):
+    if not await broker.response_limiter(request).begin(request, question):
         return None
     asked, slices = message.topics or (), broker.slices
     forms: set[tuple[bool, bool]] = set()
@@ -96,7 +96,6 @@ async def _in_slices(
     wanted: list[str] = []
     answers = await slices.run(_collect(_topics(broker, request, message, wanted)))
     if wanted:
-        await slices.drop(answers)
         return await _once_made(broker, request, message, wanted)
     return _answer(broker, request, message, answers)
 
@@ -203,8 +202,8 @@ def _some_topics(
 ) -> Iterator[MetadataResponseTopic | None]:
     topics = broker.image.topics
     wished = message.topics or ()
-    names: MutableMapping[str, None] = table(len(wished))
-    ids: MutableMapping[bytes, None] = table(len(wished))
+    names: dict[str, None] = {}
+    ids: dict[bytes, None] = {}
     for at, asked in enumerate(wished, 1):
         if asked.topic_id != uuids.ZERO:
             ids[asked.topic_id] = None

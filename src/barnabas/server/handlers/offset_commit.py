@@ -20,7 +20,6 @@ from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import context_of
 from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
 from barnabas.server.scheduling.chunked_partitions import commit_in_parts, is_large, merged
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequest
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequestPartition as Partition
@@ -86,7 +85,7 @@ async def _commit_in_parts(
         return shard.commit_offsets(context, part, ticket, now)
 
     answers = await commit_in_parts(broker, message, decide, refuse_commit)
-    topics = chain(chain.from_iterable(each.topics for each in taken(answers)), taken(refused))
+    topics = chain(chain.from_iterable(each.topics for each in answers), refused)
     return OffsetCommitResponse(
         topics=await merged(broker, topics, lambda topic: (topic.name, topic.topic_id))
     )

@@ -8,7 +8,7 @@ UNKNOWN_TOPIC_ID and UNSTABLE_OFFSET_COMMIT for each partition.
 
 from __future__ import annotations
 
-from collections.abc import Collection, MutableMapping
+from collections.abc import Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -17,8 +17,6 @@ from barnabas.groups.offsets.fetch import refuse_fetch
 from barnabas.groups.shard import GroupShard
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
-from barnabas.server.scheduling.slices import taken
-from barnabas.server.scheduling.wide import table
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequest,
@@ -58,7 +56,7 @@ async def handle(
     """What groups have committed; all that a group has is told once, however often it is named."""
     told: Told = set()
     if request.api_version >= GROUPS_FROM:
-        whole: MutableMapping[str, OffsetFetchRequestGroup] = table(len(message.groups))
+        whole: dict[str, OffsetFetchRequestGroup] = {}
         async for group in broker.slices.each(message.groups):
             if group.topics is None:
                 whole[group.group_id] = group
@@ -67,7 +65,6 @@ async def handle(
             async for group in broker.slices.each(message.groups, at_once=1)
             if group.topics is not None or group is whole[group.group_id]
         ]
-        await broker.slices.drop(whole)
         return OffsetFetchResponse(groups=groups)
     topics = None
     if message.topics is not None:
@@ -159,7 +156,7 @@ async def _ask_in_parts(
         if answer.error_code:
             return answer
         topics += answer.topics
-    topics = await merged(broker, taken(topics), lambda topic: (topic.name, topic.topic_id))
+    topics = await merged(broker, topics, lambda topic: (topic.name, topic.topic_id))
     return OffsetFetchResponseGroup(group.group_id, topics)
 
 

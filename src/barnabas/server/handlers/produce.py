@@ -259,8 +259,6 @@ async def _in_slices(
     message = await read_large(broker, request, reading)
     if message is None:
         return
-    held: list[object] = []
-    await broker.slices.hold(message, held)
     outcomes: list[Outcome] = []
     closed: list[Outcome] = []
     async for topic in broker.slices.each(message.topic_data):
@@ -280,8 +278,6 @@ async def _in_slices(
             for outcome in outcomes:
                 outcome.refuse(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     await _later(broker, request, message, outcomes, closed, transaction, append=True)
-    del message
-    await broker.slices.free(held)
 
 
 def _may_write(broker: Broker, request: Request, transactional_id: str | None) -> bool:
@@ -320,7 +316,7 @@ async def _later(
                 request.api_version,
                 message.acks,
                 outcome.within,
-                request.connection.peer[0],
+                request.connection,
             )
             outcome.settle(outcome.hosted, appended)
     payload = _complete(broker, request, message, outcomes)
@@ -381,10 +377,9 @@ def _answer(
 
 async def _answer_rested(broker: Broker, pending: DelayedProduce, request: Request) -> None:
     """Others have waited while this was read for nothing: who sends such again and again waits, too."""
-    address = request.connection.peer[0]
-    broker.slices.charge(address, (request.size >> 10) * REFUSED_KIB_NS)
+    broker.cpu_throttle.charge(request.connection, (request.size >> 10) * REFUSED_KIB_NS)
     pending.forget_records()
-    await broker.slices.rest(address)
+    await broker.cpu_throttle.wait(request.connection)
     payload = pending.answer()
     if payload is not None:
         request.respond(payload)

@@ -19,7 +19,6 @@ from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.loading import client_error
 from barnabas.server.coordinators.verification import Producer, ask_coordinator, is_forged
 from barnabas.server.scheduling.chunked_partitions import commit_in_parts, is_large, merged
-from barnabas.server.scheduling.slices import taken
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequest,
@@ -68,7 +67,7 @@ async def handle(
         response = refuse_txn_commit(message, _told(error.code, request))
     if not refused:
         return response  # a topic that was named twice is answered twice, as Kafka does
-    topics = await merged(broker, chain(taken(response.topics), taken(refused)), _name)
+    topics = await merged(broker, chain(response.topics, refused), _name)
     return TxnOffsetCommitResponse(topics=topics)
 
 
@@ -138,7 +137,7 @@ async def _commit_in_parts(
         return refuse_txn_commit(part, _told(error, request))
 
     answers = await commit_in_parts(broker, message, decide, refuse)
-    topics = chain.from_iterable(answer.topics for answer in taken(answers))
+    topics = chain.from_iterable(answer.topics for answer in answers)
     return TxnOffsetCommitResponse(topics=await merged(broker, topics, _name))
 
 

@@ -8,12 +8,10 @@ TRANSACTION_COORDINATOR_FENCED.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, TypeAlias
 
 from barnabas.security.operations import Operation
 from barnabas.server.coordinators.markers import Marker, write_markers
-from barnabas.server.scheduling.wide import Wide, table
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.write_txn_markers_request import (
     WritableTxnMarker,
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.markers import Place
     from barnabas.server.requests.request import Request
 
-Errors: TypeAlias = MutableMapping["Place", ErrorCode]
+Errors: TypeAlias = dict["Place", ErrorCode]
 
 
 async def handle(
@@ -43,7 +41,7 @@ async def handle(
     slices = broker.slices
     results: dict[int, Errors] = {}
     async for each in slices.each(message.markers):
-        places: Errors = Wide()
+        places: Errors = {}
         async for topic in slices.each(each.topics):
             async for index in slices.each(topic.partition_indexes):
                 places[topic.name, index] = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
@@ -53,8 +51,6 @@ async def handle(
             if there is not errors:
                 async for place in slices.each(errors):
                     there[place] = errors[place]
-        if not denied:
-            await slices.drop(places)
     return WriteTxnMarkersResponse(
         [await _result(broker, *result) async for result in slices.each(results.items())]
     )
@@ -71,7 +67,7 @@ def _marker(marker: WritableTxnMarker) -> Marker:
 
 
 async def _result(broker: Broker, producer_id: int, errors: Errors) -> WritableTxnMarkerResult:
-    topics: MutableMapping[str, WritableTxnMarkerTopicResult] = table(len(errors))
+    topics: dict[str, WritableTxnMarkerTopicResult] = {}
     answers: list[WritableTxnMarkerTopicResult] = []
     async for place in broker.slices.each(errors):
         topic = topics.get(place[0])
@@ -79,6 +75,4 @@ async def _result(broker: Broker, producer_id: int, errors: Errors) -> WritableT
             topic = topics[place[0]] = WritableTxnMarkerTopicResult(place[0])
             answers.append(topic)
         topic.partitions.append(WritableTxnMarkerPartitionResult(place[1], errors[place]))
-    await broker.slices.drop(topics)
-    await broker.slices.drop(errors)
     return WritableTxnMarkerResult(producer_id, answers)

@@ -1,8 +1,8 @@
-"""One client connection: bytes to frames, order of answers, back-pressure.
+"""One accepted connection: bytes to frames, order of responses, back-pressure, traffic class.
 
-Order (as Kafka's, with one gain): answers leave in the order of the requests. Produce may overlap
-Produce, since appends happen in arrival order anyway, and so may heartbeats and commits of groups
-each other; any other request starts only when those before it are answered.
+Responses leave in the order of the requests. Produce requests may overlap each other, since appends
+happen in arrival order anyway, and so may heartbeats and commits. Any other request starts only
+when those before it are answered.
 """
 
 from __future__ import annotations
@@ -13,57 +13,97 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from barnabas.ports import Transport
-from barnabas.server.handlers import QUESTIONS
-from barnabas.server.network.framing import Framing
 from barnabas.server.network.mute import Mute
-from barnabas.server.replicas.repeated_fetch import KnownFetch
+from barnabas.server.network.partial_frame import PartialFrame
+from barnabas.server.network.response_queue import ResponseQueue
 from barnabas.server.requests.limits import (
     BACKLOG_BYTES,
     BACKLOG_FRAMES,
+    EXPECTED_BYTES,
+    FRAME_FIRST_BYTES,
+    FRAME_TRUSTED_BYTES,
     MEMBER_GONE_MS,
     PENDING_BYTES,
     PENDING_REQUESTS,
+    PLAIN_REQUEST_BYTES,
     REQUESTS_AT_ONCE,
+    SCRATCH_TIGHT_BYTES,
+    TRICKLE_BYTES,
 )
 from barnabas.server.requests.request import AWAITS_MEMBERS, OVERLAP, Parked, Request
+from barnabas.server.scheduling.scheduler import CLIENT, CONTROLLER, REPLICA
+from barnabas.wire.apis import API
 from barnabas.wire.errors import ProtocolError
+from barnabas.wire.messages.produce_request import ProduceRequest
 
 if TYPE_CHECKING:
     from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.requests.quotas import Quotas
 
 log = logging.getLogger("barnabas.server")
 
+_SIZE: Final = Struct(">i")
+_KEY: Final = Struct(">h")
 _PREFIX: Final = Struct(">hhi")
 PRODUCE: Final = 0
 FETCH: Final = 1
 METADATA: Final = 3
 #: What a client asks for itself alone: nothing to do when it is gone. By API key.
-FOR_ITSELF: Final = {FETCH, METADATA, *QUESTIONS, *AWAITS_MEMBERS}
+FOR_ITSELF: Final = {
+    FETCH,
+    METADATA,
+    *(api.key for api in API.values() if api.read_only),
+    *AWAITS_MEMBERS,
+}
 
 
-class Connection(Framing):
+class Connection:
     """The receiving side of a client socket (`ports.StreamProtocol`)."""
 
     __slots__ = (
         "_backlog_bytes",
+        "_closed",
+        "_context",
         "_draining",
         "_ended",
+        "_frame",
         "_left",
+        "_mute",
         "_paused",
         "_pending_bytes",
         "_pending_other",
+        "_scratch",
+        "_trusted",
+        "_uncut",
+        "active_tick",
         "backlog",
         "client_id",
         "header_tail",
-        "known_fetch",
         "local",
+        "memory",
         "parked",
+        "peer",
         "pending",
         "principal",
+        "responses",
+        "traffic_class",
     )
 
     def __init__(self, context: ListenerContext) -> None:
-        super().__init__(context)
+        self._context = context
+        #: CLIENT, REPLICA or CONTROLLER (`promote`), and the memory of that class.
+        self.traffic_class = CLIENT
+        self.memory = context.budgets[CLIENT]
+        self._scratch = context.scratch
+        self.responses = ResponseQueue(context)
+        self._frame: PartialFrame | None = None
+        self._trusted = FRAME_FIRST_BYTES
+        #: What was read behind the requests that one turn of the loop begins.
+        self._uncut = bytearray()
+        self._mute: Mute | None = None
+        self._closed = False
+        self.peer: tuple[str, int] = ("", 0)
+        self.active_tick = context.tick
         self.pending: deque[Request] = deque()
         self._pending_bytes = 0
         self._pending_other = False
@@ -77,16 +117,52 @@ class Connection(Framing):
         self.header_tail = b""
         self.principal = context.principal
         self.local = ("", 0)
-        #: What its last large Fetch said (handlers/fetch).
-        self.known_fetch: KnownFetch | None = None
         #: A long-polling Fetch, to be told when the client is gone.
         self.parked: Parked | None = None
+
+    @property
+    def tick(self) -> int:
+        """Sweeps of the listener so far."""
+        return self._context.tick
+
+    @property
+    def listener_name(self) -> str:
+        """The listener that the client reached."""
+        return self._context.name
+
+    @property
+    def quotas(self) -> Quotas:
+        """What its client may use."""
+        return self._context.quotas
+
+    @property
+    def on_controller(self) -> bool:
+        """Whether that is a controller listener."""
+        return self._context.controller
+
+    @property
+    def served_keys(self) -> tuple[int, ...]:
+        """The APIs that the listener serves."""
+        return self._context.served_keys
+
+    def promote(self) -> None:
+        """The peer says that it is a node: raise the traffic class, if it has ClusterAction.
+
+        A connection that holds memory stays in its class; the next call tries again.
+        """
+        if self.traffic_class != CLIENT or self.held or self.pending or self.responses.holds:
+            return
+        context = self._context
+        if context.may_act_as_node(self):
+            self.traffic_class = CONTROLLER if context.controller else REPLICA
+            self.memory = context.budgets[self.traffic_class]
+            self.responses.promote(self.memory)
 
     # -- transport callbacks ---------------------------------------------------------------------
 
     def connection_made(self, transport: Transport) -> None:
         """A client connected."""
-        self.outbox.transport = transport
+        self.responses.transport = transport
         self.peer = transport.peer
         self.local = transport.local
         refusal = self._context.opened(self)
@@ -100,7 +176,7 @@ class Connection(Framing):
         del error
         self._leave()
         self._closed = True
-        self.outbox.clear()
+        self.responses.clear()
         if self._left:
             self._frame_done()  # it will never be whole
             self._drain_backlog()
@@ -150,29 +226,184 @@ class Connection(Framing):
             self._pending_other = False
             if self._closed:
                 self._drain_backlog()
-            elif self.outbox.transport is not None:
-                self.outbox.transport.abort()
+            elif self.responses.transport is not None:
+                self.responses.transport.abort()
         elif not self._closed:
             self._context.clock.call_later(MEMBER_GONE_MS, self._let_go)
 
     def pause_writing(self) -> None:
         """The client does not read: take nothing more from it."""
-        self.outbox.block()
+        self.responses.block()
         self.update_reading()
 
     def resume_writing(self) -> None:
         """The client reads again."""
-        self.outbox.unblock()
+        self.responses.unblock()
         self._drain_backlog()
         self.update_reading()
 
     def _release_frames(self) -> None:
         self._frame_done()
         self._take_uncut()
-        self._memory.used -= self._backlog_bytes
-        self._memory.unpark(self._pending_bytes)
+        self.memory.used -= self._backlog_bytes
+        self.memory.unpark(self._pending_bytes)
         self._backlog_bytes = self._pending_bytes = 0
         self.backlog.clear()
+
+    # -- frames ----------------------------------------------------------------------------------
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        """Memory for the next bytes: the rest of the started frame, or the listener's scratch."""
+        del sizehint
+        frame = self._frame
+        if frame is None:
+            if self.memory.used > self.memory.limit:
+                return self._scratch[:SCRATCH_TIGHT_BYTES]
+            return self._scratch
+        return frame.space()
+
+    def buffer_updated(self, nbytes: int, scratch: memoryview | None = None) -> None:
+        """`nbytes` arrived in the memory that `get_buffer` gave."""
+        self.active_tick = self._context.tick
+        responses = self.responses
+        meter = responses.meter
+        if meter is not None:
+            meter.begin()
+        try:
+            if self._frame is None:
+                self._split(self._scratch if scratch is None else scratch, nbytes)
+            else:
+                self._continue(self._frame, nbytes)
+        except ProtocolError as error:
+            self.fail(str(error))
+        except Exception:
+            log.exception("closing connection from %s:%s: a bug of ours", *self.peer[:2])
+            self.close()
+        if responses.done:
+            responses.flush()
+        if meter is not None:
+            meter.end()
+
+    def _split(self, scratch: memoryview, nbytes: int) -> None:
+        """Cut whole frames (size prefix included) out of a read; keep an incomplete one.
+
+        So many and no more: thousands of small requests wait for the next turns of the loop.
+        """
+        if self._uncut:
+            self._put_off(scratch[:nbytes])
+            return
+        pos, left = 0, REQUESTS_AT_ONCE
+        while nbytes - pos >= 4:
+            (size,) = _SIZE.unpack_from(scratch, pos)
+            self._check_size(size)
+            end = pos + 4 + size
+            if end > nbytes:
+                break
+            if not left:
+                self._put_off(scratch[pos:nbytes])
+                return
+            left -= 1
+            self._receive(bytearray(scratch[pos:end]))
+            if self._closed:
+                return
+            pos = end
+        if pos < nbytes:
+            self._keep(scratch[pos:nbytes])
+
+    def _put_off(self, rest: memoryview) -> None:
+        if not self._uncut:
+            self._context.call_soon(self._go_on)
+        self._uncut += rest
+        self.memory.used += len(rest)
+        self.update_reading()
+
+    def _take_uncut(self) -> memoryview:
+        uncut, self._uncut = self._uncut, bytearray()
+        self.memory.used -= len(uncut)
+        return memoryview(uncut)
+
+    def _cut_the_rest(self) -> None:
+        """The client is gone, and nobody will go on."""
+        rest, pos = self._take_uncut(), 0
+        while len(rest) - pos >= 4 and (size := _SIZE.unpack_from(rest, pos)[0]) >= 8:
+            end = pos + 4 + size
+            if end > len(rest):
+                break
+            self._put_behind(bytearray(rest[pos:end]))
+            pos = end
+
+    def _go_on(self) -> None:
+        """Another turn of the loop: begin what comes next of what was read."""
+        uncut = self._take_uncut()
+        if uncut and not self._closed:
+            self.buffer_updated(len(uncut), uncut)
+            self.update_reading()
+
+    def _keep(self, rest: memoryview) -> None:
+        """Start a frame that has not arrived whole."""
+        frame = PartialFrame(self, self.memory, rest, self._trusted, self._context.tick)
+        self._frame = frame
+        if self._mute is not None:
+            frame.rest()
+        if frame.starved or self._mute:
+            self.update_reading()
+
+    def _frame_done(self) -> None:
+        """The started frame is whole, or will never be."""
+        frame, self._frame = self._frame, None
+        if frame is not None:
+            frame.release()
+
+    def _expect(self, frame: PartialFrame, n: int) -> None:
+        """Be told of `n` bytes, not of fewer."""
+        transport = self.responses.transport
+        if frame.expected != n and transport is not None:
+            frame.expected = n
+            transport.expect(n)
+
+    def _continue(self, frame: PartialFrame, nbytes: int) -> None:
+        """More of a started frame arrived."""
+        frame.filled = filled = frame.filled + nbytes
+        if filled < 4:
+            self._expect(frame, 4 - filled)
+            return
+        size = frame.size
+        self._check_size(size)
+        data = frame.data
+        if filled < 4 + size:
+            trickles = nbytes < TRICKLE_BYTES
+            self._expect(frame, min(4 + size - filled, EXPECTED_BYTES) if trickles else 1)
+            if filled == len(data):
+                if size > PLAIN_REQUEST_BYTES:
+                    self._check_kind(frame)
+                frame.extend()
+                if frame.starved:
+                    self.update_reading()
+            return
+        self._expect(frame, 1)
+        self._frame_done()
+        self._trusted = min(max(self._trusted, size), FRAME_TRUSTED_BYTES)
+        if filled == 4 + size == len(data):
+            self._receive(data)
+        else:
+            # The size was unknown when the buffer was made: it may hold the next frames too.
+            self._split(memoryview(data), filled)
+
+    def _check_kind(self, frame: PartialFrame) -> None:
+        """Only records take so much. A frame grows before it is as long as that, however trusted."""
+        (key,) = _KEY.unpack_from(frame.data, 4)
+        if key != ProduceRequest.API_KEY:
+            raise ProtocolError(
+                f"request of {frame.size} bytes without records (API key {key}); "
+                f"{PLAIN_REQUEST_BYTES} are accepted"
+            )
+
+    def _check_size(self, size: int) -> None:
+        if size < 8 or size > self._context.max_request_bytes:
+            other = " (TLS or HTTP on a plain port?)" if size > 0 else ""
+            raise ProtocolError(
+                f"frame of {size} bytes{other}; 8 to {self._context.max_request_bytes} are accepted"
+            )
 
     # -- requests --------------------------------------------------------------------------------
 
@@ -187,7 +418,7 @@ class Connection(Framing):
     def _put_behind(self, frame: bytearray) -> None:
         self.backlog.append((frame, self._context.now_ns()))
         self._backlog_bytes += len(frame)
-        self._memory.used += len(frame)
+        self.memory.used += len(frame)
 
     def _must_wait(self, frame: bytearray) -> bool:
         """Whether a request has to wait for those before it, which are unanswered."""
@@ -220,22 +451,20 @@ class Connection(Framing):
         request.left_ns = request.answered_ns = request.taken_ns = context.now_ns()
         if payload is None:
             if not request.settled:
-                if api_key in AWAITS_MEMBERS:
-                    self.outbox.give_way()  # its group asks at once
                 self._park(request)
                 return
             payload = request.payload
         if self._closed:
             return
         if payload is None:
-            self.outbox.done.append(request)
+            self.responses.done.append(request)
         elif self.pending:
             request.payload = payload
             request.settled = True
             self._park(request)
         else:
-            self.outbox.add(payload)
-            self.outbox.done.append(request)
+            self.responses.add(payload)
+            self.responses.done.append(request)
 
     def _park(self, request: Request) -> None:
         """Keep the request's place in the order of answers."""
@@ -246,13 +475,13 @@ class Connection(Framing):
                 request.forget_frame()
                 return
             self._pending_bytes += request.size
-            self._memory.park(request.size)
+            self.memory.park(request.size)
 
     def give_up_frame(self, request: Request) -> None:
         """A Produce waits on, but not for the sake of its records."""
         if request in self.pending:
             self._pending_bytes -= request.size
-            self._memory.unpark(request.size)
+            self.memory.unpark(request.size)
         request.forget_frame()
 
     def settled(self, request: Request) -> None:
@@ -269,22 +498,22 @@ class Connection(Framing):
             if done.api_key == PRODUCE and done.frame:
                 answered += done.size
             if done.payload is not None and not self._closed:
-                self.outbox.add(done.payload)
+                self.responses.add(done.payload)
             if done.api_key >= 0:
                 done.taken_ns = now_ns
-                self.outbox.done.append(done)
+                self.responses.done.append(done)
         if answered:
             self._pending_bytes -= answered
-            self._memory.unpark(answered)
+            self.memory.unpark(answered)
         if not pending:
             self._pending_other = False
         self.active_tick = self._context.tick
-        outbox = self.outbox
-        meter = outbox.meter
+        responses = self.responses
+        meter = responses.meter
         if request.exclusive and not (pending or self.backlog) and (meter is None or meter.runs):
-            outbox.flush()  # no other answer could leave with it
+            responses.flush()  # no other answer could leave with it
         else:
-            outbox.flush_soon()
+            responses.flush_soon()
         if self.backlog or self._ended:
             self._drain_backlog()
             self.update_reading()
@@ -293,7 +522,9 @@ class Connection(Framing):
         backlog, left = self.backlog, REQUESTS_AT_ONCE
         if self._draining:
             return
-        while backlog and (self._left or not (self._closed or self.outbox.blocked or self._mute)):
+        while backlog and (
+            self._left or not (self._closed or self.responses.blocked or self._mute)
+        ):
             frame, arrived_ns = backlog[0]
             if self.pending and self._must_wait(frame):
                 return
@@ -304,7 +535,7 @@ class Connection(Framing):
             left -= 1
             backlog.popleft()
             self._backlog_bytes -= len(frame)
-            self._memory.used -= len(frame)
+            self.memory.used -= len(frame)
             if self._left and not frame[4] and frame[5] in FOR_ITSELF:
                 continue
             try:
@@ -315,7 +546,7 @@ class Connection(Framing):
                 log.exception("closing connection from %s:%s: a bug of ours", *self.peer[:2])
                 self._left = False
                 self.close()
-        self.outbox.flush_soon()
+        self.responses.flush_soon()
 
     def _drain_on(self) -> None:
         self._draining = False
@@ -326,25 +557,25 @@ class Connection(Framing):
 
     def update_reading(self) -> None:
         """Read from the client, or not, as its frames, answers and memory are."""
-        outbox = self.outbox
-        transport = outbox.transport
+        responses = self.responses
+        transport = responses.transport
         if transport is None or self._closed:
             return
         if self._ended and not (self.pending or self.backlog or self._uncut):
-            outbox.flush(at_once=True)
-            if not outbox.blocked:
+            responses.flush(at_once=True)
+            if not responses.blocked:
                 self.close()
                 return
         stop = (
             self._ended
-            or outbox.blocked
+            or responses.blocked
             or self._mute is not None
             or (self._frame is not None and self._frame.starved)
-            or self._backlog_bytes > (0 if self._memory.tight else BACKLOG_BYTES)
+            or self._backlog_bytes > (0 if self.memory.tight else BACKLOG_BYTES)
             or len(self.backlog) > BACKLOG_FRAMES
         )
         # What is not cut into frames yet will be soon: no reason to answer a Fetch early.
-        hurry = stop and self.parked is not None and not outbox.blocked
+        hurry = stop and self.parked is not None and not responses.blocked
         stop = stop or bool(self._uncut)
         if stop != self._paused:
             self._paused = stop
@@ -425,12 +656,12 @@ class Connection(Framing):
     def hinders(self) -> str | None:
         """Why a connection has to go when others wait for the memory that it holds."""
         context, frame = self._context, self._frame
-        waited_for = self._memory.frames_wait and not self._paused
+        waited_for = self.memory.frames_wait and not self._paused
         if waited_for and frame is not None and frame.crawls(context.tick):
             return f"a frame came too slowly, {frame.filled} bytes, while others wait"
-        if self._memory.muted_too_much and self._mute is not None and self.held:
+        if self.memory.muted_too_much and self._mute is not None and self.held:
             return f"throttled, and {self.held} bytes of its requests take memory"
-        unsent = self.outbox.hinders() if self._memory.answers_wait else 0
+        unsent = self.responses.hinders() if self.memory.answers_wait else 0
         return f"the client does not read its answers, {unsent} bytes" if unsent else None
 
     def fail(self, reason: str) -> None:
@@ -444,8 +675,8 @@ class Connection(Framing):
         """Send what is queued, then close; a client that does not read gets nothing more."""
         if not self._left:
             self._release_frames()
-        outbox, transport = self.outbox, self.outbox.transport
+        responses, transport = self.responses, self.responses.transport
         if transport is not None and not self._closed:
-            outbox.flush(at_once=True)
+            responses.flush(at_once=True)
             self._closed = True
-            (transport.abort if outbox.blocked else transport.close)()
+            (transport.abort if responses.blocked else transport.close)()

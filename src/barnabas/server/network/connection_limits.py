@@ -20,6 +20,8 @@ PER_IP: Final = "max.connections.per.ip"
 OVERRIDES: Final = "max.connections.per.ip.overrides"
 RATE: Final = "max.connection.creation.rate"
 NO_LIMIT: Final = 2**31 - 1
+#: Connections that a listener for other nodes accepts even when clients hold all open files.
+RESERVED: Final = 16
 
 
 class ConnectionLimits:
@@ -28,7 +30,8 @@ class ConnectionLimits:
 
     Kafka stops accepting at `max.connections` and leaves the next clients in the kernel's queue;
     here they are closed at once, as both do beyond `max.connections.per.ip`. The listener by which
-    brokers reach each other is free of the limits of the node, when it is not the only one.
+    brokers reach each other is free of the node's limits when it is not the only one, and so are
+    controller listeners.
     """
 
     def __init__(self, config: Callable[[], BrokerConfig], most: int | None = None) -> None:
@@ -45,9 +48,10 @@ class ConnectionLimits:
         self._total += 1
         self._by_listener[listener] += 1
         self._by_address[address] += 1
-        if self._most is not None and self._total > self._most:
-            return f"of the open files that this process may have {self._most} are for connections"
         config = self._config()
+        reserved = self._by_listener[listener] <= RESERVED and _protected(config, listener)
+        if self._most is not None and self._total > self._most and not reserved:
+            return f"of the open files that this process may have {self._most} are for connections"
         limit = config.get_int(MAX_CONNECTIONS)
         if self._total > limit and not _protected(config, listener):
             return f"{MAX_CONNECTIONS}={limit} is reached"
@@ -93,6 +97,8 @@ class ConnectionLimits:
 
 
 def _protected(config: BrokerConfig, listener: str) -> bool:
+    if listener in config.controller_listener_names:
+        return True
     return len(config.broker_listeners) > 1 and listener == config.inter_broker_listener_name
 
 

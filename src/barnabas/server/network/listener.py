@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
@@ -13,8 +14,7 @@ from barnabas.server.network.connection import Connection
 from barnabas.server.network.connection_rate import ConnectionRateLimiter
 from barnabas.server.requests.dispatch import API_VERSIONS, Entry
 from barnabas.server.requests.limits import HEADER_CACHE_BYTES, SCRATCH_BYTES
-from barnabas.server.scheduling.crowd import Crowd
-from barnabas.server.scheduling.foreground import Foreground, Patience
+from barnabas.server.scheduling.scheduler import Scheduler
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.headers import parse_request_header
 
@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 _LENGTH: Final = Struct(">h")
+#: The client ids of brokers, ours and Kafka's. They claim the replica class with the first small
+#: request, before a large Fetch could wait for the clients' memory.
+_NODE_CLIENT_ID: Final = re.compile(r"broker-\d+-")
 
 
 class ListenerContext:
@@ -42,9 +45,10 @@ class ListenerContext:
         controller: bool,
         principal: Principal,
         max_request_bytes: int,
-        memory: MemoryBudget,
+        budgets: dict[int, MemoryBudget],
+        may_act_as_node: Callable[[Connection], bool],
         limits: ConnectionLimits,
-        foreground: Foreground,
+        scheduler: Scheduler,
         recorder: RequestRecorder,
         clock: Clock,
         quotas: Quotas,
@@ -55,15 +59,14 @@ class ListenerContext:
         self.table = table
         self.principal = principal
         self.max_request_bytes = max_request_bytes
-        self.memory = memory
+        #: By traffic class.
+        self.budgets = budgets
+        self.may_act_as_node = may_act_as_node
         #: Whether requests are read. Until then clients connect and wait.
         self.serving = False
         self.when_serving: list[Callable[[], None]] = []
-        self.call_soon = foreground.soon
-        #: Of clients that give way.
-        self.patience = Patience(foreground)
-        #: Megabytes that come or go, of one client in each turn of the loop.
-        self.large = Crowd(clock, foreground, at_least=1, at_once=1)
+        self.scheduler = scheduler
+        self.call_soon = scheduler.soon
         self.record = recorder.record
         self.clock = clock
         self.now_ns = clock.monotonic_ns
@@ -95,7 +98,7 @@ class ListenerContext:
     def opened(self, connection: Connection) -> str | None:
         """A client connected; says why it cannot stay."""
         self.connections[connection] = None
-        connection.outbox.meter = self.quotas.new_meter()
+        connection.responses.meter = self.quotas.new_meter()
         self.accepted += 1
         refusal = self._limits.admit(self.name, connection.peer[0])
         return refusal or self._acceptance.arrived(connection)
@@ -119,6 +122,8 @@ class ListenerContext:
         (length,) = _LENGTH.unpack_from(frame, 12)
         tail = bytes(frame[12 : 14 + max(length, 0)])
         connection.header_tail = tail if len(tail) <= HEADER_CACHE_BYTES else b""
+        if self.controller or _NODE_CLIENT_ID.match(header.client_id):
+            connection.promote()
         return 4 + header.end
 
     def sweep(self, idle_ticks: int) -> None:
@@ -132,7 +137,7 @@ class ListenerContext:
             ]:
                 self.expired += 1
                 connection.close()
-        if self.memory.frames_wait or self.memory.answers_wait:
+        if any(memory.frames_wait or memory.answers_wait for memory in self.budgets.values()):
             for connection in list(self.connections):
                 reason = connection.hinders
                 if reason is not None:

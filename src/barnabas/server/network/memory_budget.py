@@ -27,8 +27,11 @@ from barnabas.server.requests.limits import (
     FETCH_RESPONSE_BYTES,
     MUTED_BYTES,
     PARKED_BYTES,
+    RECEIVE_BYTES,
+    REPLICA_UNSENT_BYTES,
     UNSENT_BYTES,
 )
+from barnabas.server.scheduling.scheduler import CLIENT, CONTROLLER, REPLICA
 
 
 class Reader(Protocol):
@@ -54,6 +57,7 @@ class MemoryBudget:
         "_oldest_next",
         "_overdrawn",
         "_own_limit",
+        "_unsent_limit",
         "_waiting",
         "crowded",
         "limit",
@@ -64,7 +68,13 @@ class MemoryBudget:
         "used",
     )
 
-    def __init__(self, limit: int, resize: Callable[[bytearray, int], object]) -> None:
+    def __init__(
+        self,
+        limit: int,
+        resize: Callable[[bytearray, int], object],
+        unsent_limit: int = UNSENT_BYTES,
+    ) -> None:
+        self._unsent_limit = unsent_limit
         self.limit = self._own_limit = limit
         #: `ports.Machine.resize`, for frames.
         self.resize = resize
@@ -95,7 +105,7 @@ class MemoryBudget:
     @property
     def answers_wait(self) -> bool:
         """Whether clients that do not read hold so much that Fetch gets the least."""
-        return self.unsent > UNSENT_BYTES - FETCH_LEAST_BYTES
+        return self.unsent > self._unsent_limit - FETCH_LEAST_BYTES
 
     def may_grow(self, reader: Reader, more: int) -> bool:
         """Whether `reader` may allocate `more` bytes now; if not, it is told when it may."""
@@ -123,7 +133,7 @@ class MemoryBudget:
         self.muted_too_much = muted > MUTED_BYTES and self.frames_wait
 
     def hold(self, size: int) -> None:
-        """A frame is being read in slices (`slices.py`)."""
+        """A frame is being read in slices (`time_slicing.py`)."""
         self.used += size
 
     def release(self, size: int) -> None:
@@ -163,8 +173,19 @@ class MemoryBudget:
     def answers_full(self) -> bool:
         """Whether there is no room for records, not even for the one batch that Kafka always returns:
         what is larger than `FETCH_CROWDED_BYTES` waits, as over a quota."""
-        return self.unsent > 2 * UNSENT_BYTES
+        return self.unsent > 2 * self._unsent_limit
 
     def fetch_bytes(self) -> int:
         """The most that the next Fetch response may hold."""
-        return min(FETCH_RESPONSE_BYTES, max(FETCH_LEAST_BYTES, UNSENT_BYTES - self.unsent))
+        return min(FETCH_RESPONSE_BYTES, max(FETCH_LEAST_BYTES, self._unsent_limit - self.unsent))
+
+
+def budgets(
+    client_bytes: int, resize: Callable[[bytearray, int], object]
+) -> dict[int, MemoryBudget]:
+    """One budget for each traffic class, so that clients cannot use up what other nodes need."""
+    return {
+        CONTROLLER: MemoryBudget(RECEIVE_BYTES, resize),
+        REPLICA: MemoryBudget(RECEIVE_BYTES, resize, REPLICA_UNSENT_BYTES),
+        CLIENT: MemoryBudget(client_bytes, resize),
+    }

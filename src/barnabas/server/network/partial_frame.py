@@ -14,7 +14,7 @@ from barnabas.server.requests.limits import (
 )
 
 if TYPE_CHECKING:
-    from barnabas.server.network.framing import Framing
+    from barnabas.server.network.connection import Connection
     from barnabas.server.network.memory_budget import MemoryBudget
 
 _SIZE: Final = Struct(">i")
@@ -39,7 +39,7 @@ class PartialFrame:
     )
 
     def __init__(
-        self, connection: Framing, memory: MemoryBudget, start: Buffer, trusted: int, tick: int
+        self, connection: Connection, memory: MemoryBudget, start: Buffer, trusted: int, tick: int
     ) -> None:
         """Begin with the bytes of `start`; `trusted` bytes may be allocated on a mere promise."""
         self._connection = connection

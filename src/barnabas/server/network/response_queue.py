@@ -1,4 +1,4 @@
-"""Answers of one connection on their way out: gathered in a turn of the loop, sent in one write."""
+"""The responses of one connection: gathered during an iteration of the loop, sent in one write."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from barnabas.server.requests.limits import (
     FETCH_AT_ONCE_BYTES,
     FETCH_FIRST_BYTES,
     FETCH_GROWTH,
+    FETCH_RESPONSE_BYTES,
     FETCH_SPARED,
     RECOUNT_MS,
     UNSENT_NOTED_BYTES,
@@ -19,23 +20,25 @@ from barnabas.server.requests.limits import (
 )
 from barnabas.server.requests.request import Payload, Request
 from barnabas.server.requests.response_limiter import Body, Common
+from barnabas.server.scheduling.scheduler import CLIENT
 
 if TYPE_CHECKING:
     from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.network.memory_budget import MemoryBudget
     from barnabas.server.scheduling.meter import Meter
 
 _SIZE: Final = Struct(">i")
 
 
 class ResponseQueue:
-    """What was answered and not yet given to the loop, and how much of that the client has not
-    taken."""
+    """Responses that are not yet written, and the count of bytes that the peer has not read."""
 
     __slots__ = (
         "_blocked_tick",
         "_context",
         "_memory",
         "_out",
+        "_promoted",
         "_queued",
         "_scheduled",
         "_shared",
@@ -54,11 +57,11 @@ class ResponseQueue:
 
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
-        self._memory = context.memory
+        self._memory = context.budgets[CLIENT]
         #: Buffers, and spans if `_spans` says so.
         self._out: list[Any] = []
         self._spans = False
-        self._scheduled = self._queued = self._watched = False
+        self._scheduled = self._queued = self._watched = self._promoted = False
         self._unsent = self._blocked_tick = 0
         #: Of what counts as unsent, bytes that other clients get, too.
         self._shared: list[Body] = []
@@ -72,12 +75,19 @@ class ResponseQueue:
         self.transport: Transport | None = None
         #: The client does not read.
         self.blocked = False
-        #: What it `holds` may be an answer that came through a gate (`large_answers.py`).
+        #: What it `holds` may be an answer that came through a gate (`response_limiter.py`).
         self.gated = False
         #: What was answered since the last flush.
         self.done: list[Request] = []
         #: The connection's share of the loop's time, while somebody has a quota on that.
         self.meter: Meter | None = None
+
+    def promote(self, memory: MemoryBudget) -> None:
+        """The peer is a node: its responses have the full size at once, and are never deferred."""
+        self._settle(0)
+        self._memory = memory
+        self._promoted = True
+        self.room = FETCH_RESPONSE_BYTES
 
     def add(self, payload: Payload) -> None:
         """An answer, to be sent with the next flush."""
@@ -118,6 +128,8 @@ class ResponseQueue:
             self.gated = False
             self._settle(0)
         room, self.large = self.large * FETCH_GROWTH, 0
+        if self._promoted:
+            return
         if room <= self.room and self._spared > 1:
             self._spared -= 1
         elif self.transport is not None and self.transport.unacknowledged():
@@ -137,12 +149,11 @@ class ResponseQueue:
     def flush(self, *, at_once: bool = False) -> None:
         """Send; what is large when it is its turn, or `at_once`. Who takes large answers need not wait
         for a turn that nobody else wants."""
-        if self._spans and not (at_once or self._goes_first()):
+        if self._spans and not (at_once or self._promoted or self._goes_first()):
             if not self._queued:
                 self._queued = True
-                self.give_way()  # it asks for much
                 send = partial(self.flush, at_once=True)
-                self._context.large.add(
+                self._context.scheduler.defer(
                     send if self.meter is None else partial(self.meter.run, send)
                 )
             return
@@ -168,16 +179,11 @@ class ResponseQueue:
     def _goes_first(self) -> bool:
         """Whether a large answer may leave in this turn of the loop."""
         taken = self._spared and self.large <= FETCH_AT_ONCE_BYTES
-        return bool(taken) and self._context.large.take_turn()
+        return bool(taken) and self._context.scheduler.try_acquire()
 
     def take_time(self) -> None:
         """The next answer waits for the disk: it may wait for its turn, too."""
         self._spared = 0
-
-    def give_way(self) -> None:
-        """What the client sends next may wait for what others send."""
-        if self.transport is not None:
-            self.transport.give_way(self._context.patience)
 
     def block(self) -> None:
         """The client does not take what is sent."""

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from barnabas.partition.producer_entry import Verification
     from barnabas.records.one_record import OneRecord
     from barnabas.server.broker import Broker
+    from barnabas.server.network.connection import Connection
 
 _new: Final = tuple.__new__  # what a NamedTuple calls, without the call
 _NONE: Final = ErrorCode.NONE
@@ -31,7 +32,7 @@ WALK_INLINE_BYTES: Final = 16 * 1024
 INFLATED_BYTES: Final = 11 * 1024 * 1024
 #: Up to here those of several batches are looked at side by side, beyond it of one at a time.
 INFLATED_LITTLE_BYTES: Final = 256 * 1024
-#: What a client is charged with (`slices.py`) for a batch that became so much and yet was no good: its
+#: What a client is charged with (`time_slicing.py`) for a batch that became so much and yet was no good: its
 #: next one has to wait for seconds.
 BOMB_NS: Final = 150_000_000
 #: Records of one batch that are looked at; beyond it is MESSAGE_TOO_LARGE, upon which producers
@@ -101,9 +102,9 @@ async def check_batch_off_loop(
     version: int,
     acks: int,
     within: InTransaction | None,
-    address: str,
+    connection: Connection,
 ) -> Appended:
-    """As `append_batch`, with the records read on the executor. `address`: where they come from."""
+    """As `append_batch`, with the records read on the executor. `connection` sent them."""
     rules = hosted.rules
     now_ms = broker.clock.wall_ms()
     code, header, _ = check_produce(batch, rules, now_ms, version)
@@ -114,13 +115,13 @@ async def check_batch_off_loop(
     )
     if walked.error_code == ErrorCode.MESSAGE_TOO_LARGE:
         most = max(INFLATED_BYTES, rules.max_bytes)
-        await broker.slices.rest(address)
+        await broker.cpu_throttle.wait(connection)
         async with broker.large_batch:
             walked = await broker.executor.run(
                 lambda: walk(batch, header, rules, now_ms, limit=most)
             )
         if walked.error_code:
-            broker.slices.charge(address, BOMB_NS)
+            broker.cpu_throttle.charge(connection, BOMB_NS)
     error = hosted.error()
     if error:
         return Appended(error)

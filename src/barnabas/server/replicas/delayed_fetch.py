@@ -57,7 +57,6 @@ class DelayedFetch:
         "_scheduled",
         "_timer",
         "committed_only",
-        "following",
         "full",
         "request",
         "session",
@@ -85,9 +84,9 @@ class DelayedFetch:
         self.full = full
         self.version = request.api_version
         self.committed_only = isolation_level == READ_COMMITTED
-        room = request.connection.outbox.room
+        room = request.connection.responses.room
         self._response_bytes = min(
-            max_bytes, broker.fetch_max_bytes, broker.memory.fetch_bytes(), room
+            max_bytes, broker.fetch_max_bytes, request.connection.memory.fetch_bytes(), room
         )
         if broker.quotas.active and replica_id < 0:
             self._response_bytes = broker.quotas.fetch_bytes(request, self._response_bytes)
@@ -97,8 +96,6 @@ class DelayedFetch:
         self._scheduled = False
         self._reading = False
         self._finished = False
-        #: The offset behind the records of a large answer, if there are more and it is known; else -1.
-        self.following = -1
         #: Counts among the parked fetches without a session.
         self._passes = False
 
@@ -121,7 +118,7 @@ class DelayedFetch:
             return self.finish(look)
         else:
             self.request.patience_ns = max_wait_ms * 1_000_000
-            meter = self.request.connection.outbox.meter
+            meter = self.request.connection.responses.meter
             over = self._time_over if meter is None else partial(meter.run, self._time_over)
             self._timer = self._broker.wait_for_peer(max_wait_ms, over)
             self.session.waiter = self._wake
@@ -150,7 +147,7 @@ class DelayedFetch:
         """Something changed: look again at the end of this turn of the loop, once for all changes."""
         if not self._scheduled:
             self._scheduled = True
-            meter = self.request.connection.outbox.meter
+            meter = self.request.connection.responses.meter
             self._broker.call_soon(
                 self._attempt if meter is None else partial(meter.run, self._attempt)
             )
@@ -175,7 +172,7 @@ class DelayedFetch:
 
     def _go_cold(self, look: Look) -> None:
         self._reading = True
-        self.request.connection.outbox.take_time()
+        self.request.connection.responses.take_time()
         self._broker.spawn(self._read_cold(look), self.request)
 
     def finish(self, look: Look) -> Payload:
@@ -357,7 +354,7 @@ class DelayedFetch:
         first = not look.taken and not look.cold
         if partition.offset < upper and min(partition.max_bytes, self._response_bytes) < 0:
             return FetchResult(partition, ErrorCode.UNKNOWN_SERVER_ERROR)
-        if self._broker.memory.answers_full:
+        if self.request.connection.memory.answers_full:
             budget -= max(0, self._response_bytes - FETCH_CROWDED_BYTES)
             first = False
         if partition.offset >= upper or (budget <= 0 and not first):
@@ -384,7 +381,6 @@ class DelayedFetch:
             look.enough = True
             return result
         look.taken += found.withheld
-        self.following = found.following
         result.fill(found)
         return result
 

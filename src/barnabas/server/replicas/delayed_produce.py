@@ -173,13 +173,8 @@ class DelayedProduce:
         async for outcome in self._broker.slices.each(self._outcomes):
             self._add(outcome, topics, leaders)
         response = self._response(topics, leaders)
-        request, slices = self._request, self._broker.slices
-        held: list[object] = []
-        await slices.hold(response, held)
+        request = self._request
         await send(self._broker, request, response, request.api_version >= FLEXIBLE_FROM)
-        del response, topics
-        await slices.free(held)
-        await slices.free(self._outcomes)
 
     def _add(self, outcome: Outcome, topics: Topics, leaders: set[int]) -> None:
         partitions = topics.setdefault((outcome.topic, outcome.topic_id), [])

@@ -10,6 +10,7 @@ from barnabas.security.operations import Operation, ResourceType
 
 if TYPE_CHECKING:
     from barnabas.security.principal import Principal
+    from barnabas.server.network.connection import Connection
     from barnabas.server.requests.request import Request
 
 CLUSTER_NAME: Final = "kafka-cluster"
@@ -74,6 +75,16 @@ class Authorization:
             request.principal,
             request.connection.peer[0],
             operation,
+            ResourceType.CLUSTER,
+            CLUSTER_NAME,
+        )
+
+    def cluster_action(self, connection: Connection) -> bool:
+        """May the principal of a connection act as a node of the cluster?"""
+        return self._authorizer.authorize(
+            connection.principal,
+            connection.peer[0],
+            Operation.CLUSTER_ACTION,
             ResourceType.CLUSTER,
             CLUSTER_NAME,
         )

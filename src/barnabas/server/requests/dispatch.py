@@ -15,13 +15,13 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.ports import Buffer, Span
-from barnabas.server.handlers import CROWDED, DECODED, GATED, RAW, REPEATED
+from barnabas.server.handlers import DECODED, DEFERRED, GATED, RAW, REPEATED
 from barnabas.server.requests.request import Payload, Request
 from barnabas.server.scheduling.meter import Longest, Metered
-from barnabas.server.scheduling.slices import LARGE_BYTES
+from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire import codec
 from barnabas.wire.apis import API, Api
-from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
+from barnabas.wire.errors import ErrorCode, ProtocolError
 from barnabas.wire.message import Message
 
 if TYPE_CHECKING:
@@ -94,10 +94,10 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
             entry.handle = _message_entry(broker, api, _load(DECODED[api.key]), flexible)
             if api.key in REPEATED:
                 entry.handle = _repeated_entry(broker, api, request.api_version, entry.handle)
-            elif api.key in CROWDED:
-                entry.handle = _crowded_entry(broker, entry.handle)
+            elif api.key in DEFERRED:
+                entry.handle = _deferred_entry(broker, entry.handle)
             elif api.key in GATED:
-                from barnabas.server.requests.read_only import gated_entry
+                from barnabas.server.requests.response_limiter import gated_entry
 
                 entry.handle = gated_entry(broker, _load(DECODED[api.key]), entry.handle)
         return entry.handle(request)
@@ -123,7 +123,8 @@ def _message_entry(
                 message = whole.value
             else:
                 longest = Longest(broker.loop_cpu_ns)
-                work = _large(broker, request, reading, handler, flexible, longest)
+                large = _large(broker, request, reading, handler, longest)
+                work = _answer_later(broker, request, large, flexible)
                 broker.spawn(Metered(work, longest), request)
                 return None
         else:
@@ -159,7 +160,7 @@ async def _write_rest(
 ) -> None:
     pieces: list[Buffer | Span] = []
     await broker.slices.run(_cut(writing, out, pieces))
-    request.respond(broker.gate(request).made(request, [*pieces, out]))
+    request.respond(broker.response_limiter(request).made(request, [*pieces, out]))
 
 
 def _cut(
@@ -182,7 +183,6 @@ def _repeated_entry(
     short = shortcut(broker, api.key, version)
 
     def handle(request: Request) -> Payload | None:
-        request.connection.outbox.give_way()
         if request.size > LARGE_BYTES:
             return long_way(request)
         if short.take(request):
@@ -193,7 +193,7 @@ def _repeated_entry(
     return handle
 
 
-def _crowded_entry(
+def _deferred_entry(
     broker: Broker, long_way: Callable[[Request], Payload | None]
 ) -> Callable[[Request], Payload | None]:
     """An entry for requests of which very many come at once: a few begin in each turn of the loop."""
@@ -201,8 +201,8 @@ def _crowded_entry(
     def handle(request: Request) -> Payload | None:
         if request.size > LARGE_BYTES:
             return long_way(request)
-        work, meter = partial(begin, request, request.view), request.connection.outbox.meter
-        broker.crowd.add(work if meter is None else partial(meter.run, work))
+        work, meter = partial(begin, request, request.view), request.connection.responses.meter
+        broker.scheduler.defer(work if meter is None else partial(meter.run, work))
         return None
 
     def begin(request: Request, view: memoryview) -> None:
@@ -242,16 +242,17 @@ async def read_large(
 ) -> M | None:
     """Read a large request, when its client may have one; None: it makes no sense and is closed."""
     size = request.size
-    broker.memory.hold(size)
+    memory = request.connection.memory
+    memory.hold(size)
     try:
-        await broker.slices.rest(request.connection.peer[0])
+        await broker.cpu_throttle.wait(request.connection)
         return await broker.slices.run(reading)
     except ProtocolError as error:
         request.close(str(error))
         return None
     finally:
         reading.close()
-        broker.memory.release(size)
+        memory.release(size)
 
 
 async def _large(
@@ -259,78 +260,39 @@ async def _large(
     request: Request,
     reading: Generator[None, None, Message],
     handler: MessageHandler,
-    flexible: bool,
     longest: Longest,
-) -> None:
-    """A request that may have many elements: nobody waits for more than a slice of it."""
+) -> Message | None:
+    """Decode a request with many elements in time slices, then handle it."""
     message = await read_large(broker, request, reading)
     if message is None:
-        return
-    held: list[object] = []
-    await broker.slices.hold(message, held)
-    try:
-        pending = _carry_out(broker, request, message, handler, longest)
-        del message
-        await _answer(broker, request, pending, flexible, held)
-        await broker.slices.free(held)
-    finally:
-        broker.gate(request).end(request)
-
-
-async def _carry_out(
-    broker: Broker, request: Request, message: Message, handler: MessageHandler, longest: Longest
-) -> Message | None:
-    address = request.connection.peer[0]
+        return None
     result = handler(broker, request, message)
     response = result if result is None or isinstance(result, Message) else await result
-    broker.slices.held(address, longest)
+    broker.cpu_throttle.charge_longest(request.connection, longest)
     return response
 
 
 async def _answer_later(
     broker: Broker, request: Request, pending: Coroutine[Any, Any, Message | None], flexible: bool
 ) -> None:
-    held: list[object] = []
-    try:
-        await _answer(broker, request, pending, flexible, held)
-        if held:
-            await broker.slices.free(held)
-    finally:
-        broker.gate(request).end(request)
-
-
-async def _answer(
-    broker: Broker,
-    request: Request,
-    pending: Coroutine[Any, Any, Message | None],
-    flexible: bool,
-    held: list[object],
-) -> None:
     try:
         response = await pending
         if response is not None:
             charge(request, response)
-            await send(broker, request, response, flexible, held)
+            await send(broker, request, response, flexible)
     except ProtocolError as error:
         request.close(str(error))
+    finally:
+        broker.response_limiter(request).end(request)
 
 
-async def send(
-    broker: Broker,
-    request: Request,
-    response: Message,
-    flexible: bool,
-    held: list[object] | None = None,
-) -> None:
-    """Write an answer, a large one in slices, and hand it in. `held` gets its elements, to be freed the
-    same way."""
+async def send(broker: Broker, request: Request, response: Message, flexible: bool) -> None:
+    """Encode a response, a large one in time slices, and queue it."""
     out = response_header(request, flexible)
     writing = _write(response, request.api_version, out)
     if writing is None:
         request.respond([out] if len(out) > PIECE_BYTES else out)  # a list counts as unsent
     else:
-        if held is not None:
-            await broker.slices.hold(response, held)
         await _write_rest(broker, request, writing, out)
 
 
@@ -350,8 +312,3 @@ def unsupported_api_versions(broker: Broker) -> Entry:
         return out
 
     return Entry(handle, flexible=False, times=broker.recorder.of(API_VERSIONS))
-
-
-def error_text(error: KafkaError) -> str:
-    """The text for an `error_message` field."""
-    return error.message or error.code.name

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from barnabas.wire.apis import keys
+
 #: Array elements of one request, of all its arrays together: nine for each of 10,000 topics. Apache
 #: Kafka's limit is the frame; an element takes 100 to 400 bytes once it is decoded, and large
 #: requests are decoded one after the other.
@@ -22,11 +24,44 @@ DECIDED_ELEMENTS: Final = 5_000
 #: few topics; what groups have committed, topics to delete, configurations.
 COSTLY_ELEMENTS: Final = 50_000
 _FEWER: Final = {
-    11: PROTOCOL_ELEMENTS,
-    **dict.fromkeys((12, 16, 18, 22, 25, 26, 48, 55, 57, 60, 64, 74), FEW_ELEMENTS),
-    **dict.fromkeys((43, 49), DECIDED_ELEMENTS),
-    **dict.fromkeys((0, 13, 14, 27, 45, 46, 47, 50, 66, 68, 75), MANY_ELEMENTS),
-    **dict.fromkeys((1, 9, 20, 32), COSTLY_ELEMENTS),
+    **dict.fromkeys(keys("JoinGroup"), PROTOCOL_ELEMENTS),
+    **dict.fromkeys(
+        keys(
+            "Heartbeat",
+            "ListGroups",
+            "ApiVersions",
+            "InitProducerId",
+            "AddOffsetsToTxn",
+            "EndTxn",
+            "DescribeClientQuotas",
+            "DescribeQuorum",
+            "UpdateFeatures",
+            "DescribeCluster",
+            "UnregisterBroker",
+            "ListConfigResources",
+        ),
+        FEW_ELEMENTS,
+    ),
+    **dict.fromkeys(keys("ElectLeaders", "AlterClientQuotas"), DECIDED_ELEMENTS),
+    **dict.fromkeys(
+        keys(
+            "Produce",
+            "LeaveGroup",
+            "SyncGroup",
+            "WriteTxnMarkers",
+            "AlterPartitionReassignments",
+            "ListPartitionReassignments",
+            "OffsetDelete",
+            "DescribeUserScramCredentials",
+            "ListTransactions",
+            "ConsumerGroupHeartbeat",
+            "DescribeTopicPartitions",
+        ),
+        MANY_ELEMENTS,
+    ),
+    **dict.fromkeys(
+        keys("Fetch", "OffsetFetch", "DeleteTopics", "DescribeConfigs"), COSTLY_ELEMENTS
+    ),
 }
 #: By API key.
 ELEMENTS_OF: Final = tuple(_FEWER.get(key, REQUEST_ELEMENTS) for key in range(128))
@@ -35,7 +70,7 @@ ELEMENTS_OF: Final = tuple(_FEWER.get(key, REQUEST_ELEMENTS) for key in range(12
 #: Shared receive buffer of a listener. A read larger than this goes on in the next callback.
 SCRATCH_BYTES: Final = 256 * 1024
 
-#: Whoever sends larger frames lets others go first (`Transport.give_way`).
+#: A refused Produce above this size is charged to its address (`cpu_throttle.py`).
 BULK_BYTES: Final = 64 * 1024
 
 #: The most that is read at once of a larger frame: some ten microseconds.
@@ -110,6 +145,8 @@ RECOUNT_MS: Final = 100
 #: client may go on taking nothing when there is no room left (10 s).
 UNSENT_BYTES: Final = 16 * 1024 * 1024
 FETCH_LEAST_BYTES: Final = 64 * 1024
+#: The same for followers: several frozen ones, each with a whole response, do not slow the others.
+REPLICA_UNSENT_BYTES: Final = 64 * 1024 * 1024
 
 #: What the first Fetch of a connection gets, and the next one of a client that has not taken the last;
 #: who has gets up to so many times as much. To fill the kernel's buffers takes milliseconds, and sixty

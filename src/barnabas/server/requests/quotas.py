@@ -67,9 +67,9 @@ class Quotas:
         """Give or take meters after a change of quotas."""
         wanted = bool(self.clients.request.limits)
         for connection in connections:
-            outbox = connection.outbox
-            if wanted != (outbox.meter is not None):
-                outbox.meter = self.new_meter()
+            responses = connection.responses
+            if wanted != (responses.meter is not None):
+                responses.meter = self.new_meter()
 
     def sweep(self) -> None:
         """Forget clients that are idle."""
@@ -89,7 +89,7 @@ class Quotas:
         throttle_ms = self.clients.produce.add(
             connection.principal.name, connection.client_id, request.size - 4, now_ms
         )
-        meter = connection.outbox.meter
+        meter = connection.responses.meter
         if meter is not None:
             throttle_ms = max(throttle_ms, self._spend(connection, meter, exempt=not answered))
         if throttle_ms:
@@ -102,7 +102,7 @@ class Quotas:
         connection, now_ms = request.connection, self._now_ns() // MS
         user, client_id = connection.principal.name, connection.client_id
         throttle_ms = self.clients.fetch.add(user, client_id, size, now_ms)
-        meter = connection.outbox.meter
+        meter = connection.responses.meter
         if meter is not None:
             throttle_ms = max(throttle_ms, self._spend(connection, meter, exempt=False))
         if throttle_ms:
@@ -114,7 +114,7 @@ class Quotas:
         """Any other request is answered, which for reasons of its own takes `throttle_ms`; for how
         many ms its client is throttled. `exempt`: a call between nodes."""
         connection = request.connection
-        meter = connection.outbox.meter
+        meter = connection.responses.meter
         if meter is not None:
             throttle_ms = max(throttle_ms, self._spend(connection, meter, exempt=exempt))
         if throttle_ms:

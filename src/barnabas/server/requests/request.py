@@ -108,7 +108,7 @@ class Request:
         return codec.decode(cls, self.api_version, self.view, self.body, budget=budget)
 
     def decode_in_slices(self, cls: type[M]) -> Generator[None, None, M]:
-        """The same with pauses (`slices.py`); the frame may be forgotten meanwhile."""
+        """The same with pauses (`time_slicing.py`); the frame may be forgotten meanwhile."""
         budget = ELEMENTS_OF[self.api_key]
         return codec.decode_in_slices(cls, self.api_version, self.view, self.body, budget=budget)
 

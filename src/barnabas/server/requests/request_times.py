@@ -1,7 +1,7 @@
 """Where the time of a request goes, by API, in Kafka's phases.
 
 * queue: it lay behind an earlier request of its connection, or behind those of many others
-  (`crowd.py`);
+  (`scheduler.py`);
 * local: its handler ran on the loop;
 * remote: it waited for the disk, for other threads, for data or for the clock;
 * held: its answer waited for the answers before it;

@@ -1,26 +1,39 @@
-"""Answers with thousands of elements: one is made at a time, and who asks the same gets the same bytes.
+"""Bounds the memory of large responses: one is built at a time, and equal requests share its bytes.
 
-While such an answer is made its elements take ten times what its bytes do; and the question may have
-twenty bytes. So the next one begins when the last one's elements are gone, and not before there is room
-for its bytes: clients that do not read have to take theirs, or go (`memory_budget.py`). All clients of a
-node that comes back ask for all topics at once; one encoding serves them, and counts once.
+A 20-byte request can ask for thousands of elements, which take ten times their encoded size while the
+response is built. The next large response starts when the last is encoded and there is memory for
+its bytes (`memory_budget.py`). After a restart all clients ask for all topics; one encoding serves them.
+
+A read-only handler (`Api.read_only`) needs no code for this. It runs at once, and the elements that
+it iterates over are counted. Past a small allowance it needs the limiter. If that is busy, the
+handler is aborted, the request waits as bytes, and the handler runs again.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
+from contextlib import suppress
 from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from barnabas.metadata.steps import paced
 from barnabas.ports import Buffer, Span
+from barnabas.server.requests.dispatch import MessageHandler, charge, response_header, send
 from barnabas.server.requests.limits import MEMBER_GONE_MS, RECOUNT_MS
+from barnabas.server.scheduling.meter import Longest, Metered
+from barnabas.server.scheduling.time_slicing import LARGE_BYTES
+from barnabas.wire import codec
+from barnabas.wire.apis import API
+from barnabas.wire.errors import ProtocolError
 from barnabas.wire.limits import SLICE
+from barnabas.wire.message import Message
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
+    from barnabas.server.network.memory_budget import MemoryBudget
     from barnabas.server.network.response_queue import ResponseQueue
     from barnabas.server.requests.request import Payload, Request
 
@@ -32,23 +45,31 @@ KEPT_MS: Final = 5_000
 KEPT_BYTES: Final = 4 << 20
 #: Addresses that are remembered.
 SERVED: Final = 1_000
-#: What clients need for their work does not wait behind what administrators ask (gate 0); nor does
-#: Metadata wait behind offsets, which may need the disk. By API key.
-GATE_OF: Final = {3: 1, 2: 2, 9: 2, 10: 2, 23: 2}
-GATES: Final = 3
-#: Frames that wait at one gate, but for those that are less than a connection may cost.
+#: Limiters by API, so that Metadata does not wait behind offset lookups, which may need the disk,
+#: and neither waits behind administration (0).
+LIMITER_OF: Final = {
+    "Metadata": 1,
+    "ListOffsets": 2,
+    "OffsetFetch": 2,
+    "FindCoordinator": 2,
+    "OffsetForLeaderEpoch": 2,
+}
+#: Frames that wait at one limiter, but for those that are less than a connection may cost.
 WAITING_BYTES: Final = 8 << 20
 UNCOUNTED_BYTES: Final = 16 << 10
+#: What a handler may iterate over, and a response may hold, without the limiter.
+SMALL_ELEMENTS: Final = 512
+SMALL_BYTES: Final = 32 * 1024
 
 
 class Body:
     """The bytes of an answer behind the correlation id. `offset` is that of the metadata before it was
     made; `holders` are clients that have not taken all of it."""
 
-    __slots__ = ("holders", "offset", "pieces", "question", "size")
+    __slots__ = ("cache_key", "holders", "offset", "pieces", "size")
 
-    def __init__(self, question: Hashable, offset: int, pieces: list[Buffer | Span]) -> None:
-        self.question = question
+    def __init__(self, cache_key: Hashable, offset: int, pieces: list[Buffer | Span]) -> None:
+        self.cache_key = cache_key
         self.offset = offset
         self.pieces = pieces
         self.size = sum(map(len, pieces))
@@ -65,26 +86,43 @@ class Common(list[Buffer | Span]):
         self.body = body
 
 
-class Asked(NamedTuple):
+class Waiter(NamedTuple):
     """Who waits, and since when; `offset` is that of the metadata that the client may know of."""
 
     request: Request
-    question: Hashable
+    cache_key: Hashable
     offset: int
     since_ms: int
     granted: asyncio.Future[bool]
 
 
-class ResponseLimiter:
-    """Whose turn it is, at one gate of a node."""
+class ResponseLimiters:
+    """A node's limiters: one for each traffic class and kind of request."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._waiting: list[Asked] = []
-        self._making: Asked | None = None
+        self._limiters: dict[tuple[int, int], ResponseLimiter] = {}
+
+    def of(self, request: Request) -> ResponseLimiter:
+        """Where the response to a request waits, if it is large."""
+        connection = request.connection
+        key = connection.traffic_class, LIMITER_OF.get(API[request.api_key].name, 0)
+        if key not in self._limiters:
+            self._limiters[key] = ResponseLimiter(self._broker, connection.memory)
+        return self._limiters[key]
+
+
+class ResponseLimiter:
+    """Lets one large response be built at a time, and shares it between equal requests."""
+
+    def __init__(self, broker: Broker, memory: MemoryBudget) -> None:
+        self._memory = memory
+        self._broker = broker
+        self._waiting: list[Waiter] = []
+        self._making: Waiter | None = None
         self._making_offset = -1
         self._kept: dict[Hashable, Body] = {}
-        """By their questions; who was asked for last is at the end."""
+        """By cache key; who was asked for last is at the end."""
         self._served: dict[str, int] = {}
         """Addresses of clients, and how many answers had been made when theirs was."""
         self._takers: OrderedDict[ResponseQueue, None] = OrderedDict()
@@ -92,7 +130,7 @@ class ResponseLimiter:
         self._count = 0
         self._looks = False
 
-    def question(self, request: Request) -> Hashable:
+    def cache_key(self, request: Request) -> Hashable:
         """What makes the answers to two requests the same, as long as the metadata is; None for what has
         an answer of its own. To be asked while the request has its frame."""
         connection = request.connection
@@ -113,18 +151,18 @@ class ResponseLimiter:
         return self._making is not None or bool(self._waiting) or self._lacks_room()
 
     def _lacks_room(self) -> bool:
-        """Consumers on a slow network can fill the room for answers for hours: then the gate gives out
+        """Consumers on a slow network can fill the room for answers for hours: then the limiter gives out
         an answer whenever its earlier ones are taken."""
-        return self._broker.memory.answers_wait and any(map(_has_not_taken, self._takers))
+        return self._memory.answers_wait and any(map(_has_not_taken, self._takers))
 
     def _given(self, request: Request) -> None:
-        outbox = request.connection.outbox
-        outbox.gated = True
+        responses = request.connection.responses
+        responses.gated = True
         for _ in range(min(len(self._takers), 2)):  # more are looked at than come
             oldest, _ = self._takers.popitem(last=False)
             if _has_not_taken(oldest):
                 self._takers[oldest] = None
-        self._takers[outbox] = None
+        self._takers[responses] = None
 
     def _share(self, request: Request, body: Body) -> None:
         request.respond(Common(request, body))
@@ -136,15 +174,15 @@ class ResponseLimiter:
             self._choose([self._asked(request, None)])
         return self._is_making(request)
 
-    async def begin(self, request: Request, question: Hashable) -> bool:
+    async def begin(self, request: Request, cache_key: Hashable) -> bool:
         """Wait until an answer may be made; `end` must follow. False: there is nothing to do, since the
         client is gone or has got what somebody else was given."""
         if self._is_making(request):
             return True
-        asked = self._asked(request, question)
-        body = self._kept.pop(question, None)
+        asked = self._asked(request, cache_key)
+        body = self._kept.pop(cache_key, None)
         if body is not None and _serves(body, asked):
-            self._kept[question] = body
+            self._kept[cache_key] = body
             self._share(request, body)
             return False
         self._waiting.append(asked)
@@ -157,17 +195,17 @@ class ResponseLimiter:
     def made(self, request: Request, pieces: list[Buffer | Span]) -> Payload:
         """The bytes of an answer are there: whoever waits for the same gets them."""
         making = self._making
-        if making is None or request is not making.request or making.question is None:
+        if making is None or request is not making.request or making.cache_key is None:
             return pieces
         first = pieces[0]
         assert isinstance(first, bytes | bytearray)
         rest: list[Buffer | Span] = [bytes(first[_CORRELATION.size :]), *pieces[1:]]
-        body = Body(making.question, self._making_offset, rest)
+        body = Body(making.cache_key, self._making_offset, rest)
         self._keep(body)
         for asked in self._waiting:
             if _serves(body, asked) and not asked.granted.done():
                 asked.granted.set_result(False)
-                self._broker.crowd.add(partial(self._share, asked.request, body))
+                self._broker.scheduler.defer(partial(self._share, asked.request, body))
         return Common(request, body)
 
     def end(self, request: Request) -> None:
@@ -180,14 +218,16 @@ class ResponseLimiter:
     def _is_making(self, request: Request) -> bool:
         return self._making is not None and self._making.request is request
 
-    def _asked(self, request: Request, question: Hashable) -> Asked:
+    def _asked(self, request: Request, cache_key: Hashable) -> Waiter:
         offset, now_ms = self._broker.image.provenance.offset, self._broker.clock.monotonic_ms()
-        return Asked(request, question, offset, now_ms, asyncio.get_running_loop().create_future())
+        return Waiter(
+            request, cache_key, offset, now_ms, asyncio.get_running_loop().create_future()
+        )
 
     def _make_room(self) -> None:
         """While frames that wait take too much, close the newest of the address that has most."""
         sizes: Counter[str] = Counter()
-        waiting: dict[str, list[Asked]] = {}
+        waiting: dict[str, list[Waiter]] = {}
         for each in self._waiting:
             if each.request.size > UNCOUNTED_BYTES and not each.granted.done():
                 address = each.request.connection.peer[0]
@@ -201,15 +241,15 @@ class ResponseLimiter:
             last.request.close("too many large requests wait: send fewer at once, or smaller ones")
 
     def _keep(self, body: Body) -> None:
-        self._kept.pop(body.question, None)
-        self._kept[body.question] = body
+        self._kept.pop(body.cache_key, None)
+        self._kept[body.cache_key] = body
         while sum(each.size for each in self._kept.values()) > KEPT_BYTES and len(self._kept) > 1:
             del self._kept[next(iter(self._kept))]
         self._broker.clock.call_later(KEPT_MS, partial(self._forget, body))
 
     def _forget(self, body: Body) -> None:
-        if self._kept.get(body.question) is body:
-            del self._kept[body.question]
+        if self._kept.get(body.cache_key) is body:
+            del self._kept[body.cache_key]
 
     def _go_on(self) -> None:
         waiting = self._waiting = [each for each in self._waiting if not each.granted.done()]
@@ -227,16 +267,20 @@ class ResponseLimiter:
             self._looks = True
             self._broker.clock.call_later(RECOUNT_MS, self._look)
 
-    def _choose(self, waiting: list[Asked]) -> None:
+    def _choose(self, waiting: list[Waiter]) -> None:
         """What most wait for is made next; else it is the turn of the address that was served least
         lately: one that asks for ever other things takes its own time."""
         if not waiting:
             return
-        wanted = Counter(each.question for each in waiting if each.question is not None)
+        wanted = Counter(each.cache_key for each in waiting if each.cache_key is not None)
 
-        def order(each: Asked) -> tuple[bool, int, int]:
+        def order(each: Waiter) -> tuple[bool, int, int]:
             connection = each.request.connection
-            return connection.ended, -wanted[each.question], self._served.get(connection.peer[0], 0)
+            return (
+                connection.ended,
+                -wanted[each.cache_key],
+                self._served.get(connection.peer[0], 0),
+            )
 
         chosen = self._making = min(waiting, key=order)
         self._making_offset = self._broker.image.provenance.offset
@@ -254,9 +298,125 @@ class ResponseLimiter:
         self._go_on()
 
 
-def _has_not_taken(outbox: ResponseQueue) -> bool:
-    return outbox.gated and outbox.holds
+def _has_not_taken(responses: ResponseQueue) -> bool:
+    return responses.gated and responses.holds
 
 
-def _serves(body: Body, asked: Asked) -> bool:
-    return body.question == asked.question and body.offset >= asked.offset
+def _serves(body: Body, asked: Waiter) -> bool:
+    return body.cache_key == asked.cache_key and body.offset >= asked.offset
+
+
+class _MustWait(Exception):
+    """The answer is large, and the limiter is not free."""
+
+
+def gated_entry(
+    broker: Broker, handler: MessageHandler, plain: Callable[[Request], Payload | None]
+) -> Callable[[Request], Payload | None]:
+    """An entry whose large answers take turns. What must not run twice goes the `plain` way, unless its
+    frame is large: that waits before it is decoded."""
+
+    def handle(request: Request) -> Payload | None:
+        if request.size <= LARGE_BYTES and not API[request.api_key].read_only:
+            return plain(request)
+        limited = _LimitedRequest(broker, request, handler)
+        broker.spawn(Metered(limited.answer(), limited.longest), request)
+        return None
+
+    return handle
+
+
+class _LimitedRequest:
+    def __init__(self, broker: Broker, request: Request, handler: MessageHandler) -> None:
+        self._broker = broker
+        self._request = request
+        self._handler = handler
+        self._view = request.view  # a request that waits forgets its frame
+        self._api = API[request.api_key]
+        self._flexible = request.api_version >= self._api.flexible
+        self._limiter = broker.response_limiter(request)
+        self._left = SMALL_ELEMENTS
+        self.longest = Longest(broker.loop_cpu_ns)
+
+    async def answer(self) -> None:
+        request = self._request
+        try:
+            if not (request.size <= LARGE_BYTES and await self._try_now()):
+                await self._in_turn()
+        except ProtocolError as error:
+            request.close(str(error))
+        finally:
+            self._limiter.end(request)
+
+    async def _try_now(self) -> bool:
+        """Whether it is dealt with."""
+        broker, request = self._broker, self._request
+        if self._limiter.busy:  # many may be trying: a few in each turn of the loop
+            turn = asyncio.Event()
+            broker.scheduler.defer(turn.set)
+            await turn.wait()
+        with suppress(_MustWait):
+            with broker.slices.watched(self._count):
+                response = await self._carry_out()
+            if response is None:
+                return True
+            out = self._write_small(response)
+            if out is None:
+                self._claim()
+                await send(broker, request, response, self._flexible)
+            else:
+                request.respond(out)
+            return True
+        return False
+
+    async def _in_turn(self) -> None:
+        broker, request = self._broker, self._request
+        large = request.size > LARGE_BYTES
+        connection = request.connection
+        if large:
+            connection.memory.hold(request.size)
+            try:
+                await broker.cpu_throttle.wait(connection)
+            finally:
+                connection.memory.release(request.size)
+        if not await self._limiter.begin(request, None):
+            return
+        response = await self._carry_out()
+        if large:
+            broker.cpu_throttle.charge_longest(connection, self.longest)
+        if response is not None:
+            await send(broker, request, response, self._flexible)
+
+    async def _carry_out(self) -> Message | None:
+        broker, request = self._broker, self._request
+        request.view = self._view
+        if request.size > LARGE_BYTES:
+            message = await broker.slices.run(request.decode_in_slices(self._api.request))
+            request.forget_frame()
+            self._view = request.view
+        elif request.size > SMALL_ELEMENTS:  # an element may have a single byte
+            message = await paced(request.decode_in_slices(self._api.request), broker.slices.run)
+        else:
+            message = request.decode(self._api.request)
+        result = self._handler(broker, request, message)
+        response = result if result is None or isinstance(result, Message) else await result
+        if response is not None:
+            charge(request, response)
+        return response
+
+    def _write_small(self, response: Message) -> bytearray | None:
+        out = response_header(self._request, self._flexible)
+        writing = codec.write_in_slices(response, self._request.api_version, out)
+        for pauses, _ in enumerate(writing):
+            if pauses * SLICE >= SMALL_ELEMENTS or len(out) > SMALL_BYTES:
+                return None
+        return out if len(out) <= SMALL_BYTES else None
+
+    def _count(self, elements: int) -> None:
+        self._left -= elements
+        if self._left < 0:
+            self._claim()
+
+    def _claim(self) -> None:
+        if not self._limiter.claim(self._request):
+            raise _MustWait

@@ -12,7 +12,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.server.coordinators.response_handles import FutureHandle
-from barnabas.server.scheduling.wide import Wide
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -58,7 +57,7 @@ def is_large(message: P, partitions: str = "partitions") -> bool:
 
 async def merged(broker: Broker, topics: Iterable[T], key: Callable[[T], object]) -> list[T]:
     """Answers with one entry for each topic, though its partitions were in several parts."""
-    there: Wide[object, T] = Wide()
+    there: dict[object, T] = {}
     whole: list[T] = []
     async for topic in broker.slices.each(topics):
         first = there.setdefault(key(topic), topic)
@@ -66,7 +65,6 @@ async def merged(broker: Broker, topics: Iterable[T], key: Callable[[T], object]
             whole.append(topic)
         else:
             first.partitions += topic.partitions
-    await broker.slices.drop(there)
     return whole
 
 

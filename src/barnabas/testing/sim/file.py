@@ -35,10 +35,6 @@ class SimSpan:
             raise EOFError(f"the file ends {self._n - start - len(data)} bytes too early")
         return data
 
-    def read_into(self, buffer: memoryview) -> None:
-        """Fill a buffer. Raises `EOFError` when the file has lost some bytes."""
-        buffer[:] = self.read(0)
-
     def send(self, descriptor: int) -> int:
         """Simulated sockets have no descriptors: they `read`."""
         raise OSError(errno.EBADF, f"no descriptor {descriptor} here")

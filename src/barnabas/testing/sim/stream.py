@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from barnabas.ports import Buffer, Patience, Span, StreamProtocol
+from barnabas.ports import Buffer, Span, StreamProtocol
 from barnabas.testing.sim.loop import SimLoop
 
 HIGH_WATER = 65_536
@@ -169,9 +169,6 @@ class StreamEnd:
     def get_write_buffer_size(self) -> int:
         """Bytes queued and not yet taken by the kernel."""
         return self._out_size
-
-    def give_way(self, patience: Patience) -> None:
-        """Everybody is read at once here."""
 
     def expect(self, n: int) -> None:
         """Deliver `n` bytes or more, or what comes before the end."""

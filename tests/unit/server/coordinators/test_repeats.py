@@ -389,7 +389,7 @@ def test_who_is_above_a_quota_hears_it_on_the_short_way(at_desk: AtDesk, api: ty
         await desk.join()
         await known(desk)
         await limit(desk, 0.01)
-        meter = desk.wire.connection.outbox.meter
+        meter = desk.wire.connection.responses.meter
         assert meter is not None
         meter.begin()
         await desk.s.sleep(100)
