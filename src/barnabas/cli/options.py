@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, TypeVar, cast
 
 import click
 
 from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.properties_file import load_properties
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 DEFAULT_BOOTSTRAP = "localhost:9092"
 DEFAULT_PORT = 9092
+BOOTSTRAP_SERVERS = "bootstrap.servers"
 
 
 def filled(text: str) -> str:
@@ -21,8 +24,78 @@ def filled(text: str) -> str:
     return text
 
 
+@dataclass
+class GivenSettings:
+    """Client settings on the command line: from --command-config, and from -X."""
+
+    file: dict[str, str] = field(default_factory=dict)
+    flags: dict[str, str] = field(default_factory=dict)
+    _warned: set[str] = field(default_factory=set)
+
+    def get(self, name: str) -> str | None:
+        """The value of a setting; -X wins over the file."""
+        return self.flags.get(name, self.file.get(name))
+
+    def warn_once(self, text: str, warn: Callable[[str], None]) -> None:
+        """Warn once, however many clients the command makes."""
+        if text not in self._warned:
+            self._warned.add(text)
+            warn(text)
+
+
+def given_settings() -> GivenSettings:
+    """The client settings of the running command. See `client_settings` for how to use them."""
+    context = click.get_current_context(silent=True)
+    if context is None:
+        return GivenSettings()
+    return cast(GivenSettings, context.meta.setdefault("barnabas.settings", GivenSettings()))
+
+
+def _keep_flags(_context: click.Context, _option: click.Parameter, pairs: tuple[str, ...]) -> None:
+    if not all("=" in pair for pair in pairs):  # not shown: it may be a password
+        raise Failure("-X takes NAME=VALUE.", Exit.USAGE)
+    given_settings().flags.update(parse_pairs(pairs, "-X"))
+
+
+def _keep_file(context: click.Context, _option: click.Parameter, path: str | None) -> None:
+    if path is not None and not context.resilient_parsing:
+        found = load_properties(path, Exit.USAGE)
+        given_settings().file.update({name: value.strip() for name, value in found.items()})
+
+
+def _bootstrap(context: click.Context, _option: click.Parameter, value: str) -> str:
+    """-b wins over bootstrap.servers in the settings, which wins over the environment."""
+    if context.get_parameter_source("bootstrap") is click.core.ParameterSource.COMMANDLINE:
+        return value
+    return given_settings().get(BOOTSTRAP_SERVERS) or value
+
+
+def settings_options(command: Command) -> Command:
+    """-X and --command-config. They add no argument to the command's function."""
+    command = click.option(
+        "-X",
+        "--command-property",
+        multiple=True,
+        metavar="NAME=VALUE",
+        expose_value=False,
+        is_eager=True,
+        callback=_keep_flags,
+        help="A client setting, such as request.timeout.ms=5000. Repeatable.",
+    )(command)
+    return click.option(
+        "--command-config",
+        metavar="FILE",
+        envvar="BARNABAS_COMMAND_CONFIG",
+        show_envvar=True,
+        expose_value=False,
+        is_eager=True,
+        callback=_keep_file,
+        help="A .properties file of client settings.",
+    )(command)
+
+
 def bootstrap_option(command: Command) -> Command:
-    """-b/--bootstrap, Kafka's --bootstrap-server, or BARNABAS_BOOTSTRAP."""
+    """How to reach the cluster: -b/--bootstrap (the argument `bootstrap`), -X, --command-config."""
     return click.option(
         "-b",
         "--bootstrap",
@@ -33,8 +106,9 @@ def bootstrap_option(command: Command) -> Command:
         show_default=True,
         show_envvar=True,
         metavar="HOST:PORT[,...]",
+        callback=_bootstrap,
         help="Where a node of the cluster listens.",
-    )(command)
+    )(settings_options(command))
 
 
 def output_option(command: Command) -> Command:

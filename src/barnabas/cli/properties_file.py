@@ -1,19 +1,37 @@
-"""Reads a server.properties."""
+"""Reads the text files that commands are given."""
 
 from __future__ import annotations
 
 from barnabas.cli.exits import Exit, Failure
+from barnabas.serialization.text import TextError, decode_text
+
+MAX_FILE_BYTES = 64 * 1024 * 1024
 
 
-def load_properties(path: str) -> dict[str, str]:
-    """Names and values in a file. Raises `Failure`."""
+def read_text(path: str, code: Exit = Exit.USAGE, fallback: str | None = None) -> str:
+    """A small text file in UTF-8, UTF-16 or else `fallback`. Raises `Failure`, with `code` if the
+    file is not text."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
+            raise TextError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB; is it the right file?")
+        return decode_text(data, fallback=fallback)
+    except OSError as error:
+        raise Failure(f"Cannot read {path}: {error.strerror}.", Exit.NOT_FOUND) from None
+    except TextError as error:
+        raise Failure(f"Cannot read {path}: {error}.", code) from None
+
+
+def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]:
+    """Names and values in a .properties file. Raises `Failure`, with `code` for bad content.
+
+    A file that is not valid UTF-8 is read as Latin-1, which is what Java does with all of them.
+    """
     from barnabas.config.properties import load
     from barnabas.config.values import ConfigError
 
     try:
-        with open(path, encoding="latin-1") as file:  # as Java reads .properties
-            return load(file.read())
-    except OSError as error:
-        raise Failure(f"Cannot read {path}: {error.strerror}.", Exit.NOT_FOUND) from None
+        return load(read_text(path, code, "latin-1"))
     except ConfigError as error:
-        raise Failure(f"{path}: {error}", Exit.CANNOT_START) from None
+        raise Failure(f"{path}: {error}", code) from None

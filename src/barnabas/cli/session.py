@@ -6,8 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from barnabas.cli.client_settings import client_settings
 from barnabas.cli.options import parse_bootstrap
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.settings import admin_settings
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ClientConfig
 from barnabas.host import new_event_loop, open_ports
@@ -16,15 +18,24 @@ Result = TypeVar("Result")
 
 
 def with_cluster(
-    bootstrap: str, work: Callable[[Cluster], Awaitable[Result]], *, client_id: str = "barnabas-cli"
+    bootstrap: str,
+    work: Callable[[Cluster], Awaitable[Result]],
+    *,
+    client_id: str = "barnabas-cli",
+    config: ClientConfig | None = None,
 ) -> Result:
-    """Connect, do `work`, disconnect. Ctrl-C cancels the work and raises KeyboardInterrupt."""
+    """Connect, do `work`, disconnect. Ctrl-C cancels the work and raises KeyboardInterrupt.
+
+    Without `config` the connections follow -X and --command-config.
+    """
     addresses = parse_bootstrap(bootstrap)
+    if config is None:
+        settings = client_settings(bootstrap, "admin", {"client.id": client_id})
+        config = admin_settings(settings, {}).client
 
     async def body() -> Result:
         ports = open_ports(asyncio.get_running_loop())
         try:
-            config = ClientConfig(client_id=client_id, api_timeout_ms=15_000)
             async with Cluster(ports, addresses, config) as cluster:
                 return await work(cluster)
         finally:

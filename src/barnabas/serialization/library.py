@@ -5,6 +5,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Any
 
+from barnabas.extras import install_hint
+
 
 def library(name: str, extra: str) -> Any:
     """An optional library. Raises `ImportError` that says what to install."""
@@ -12,5 +14,5 @@ def library(name: str, extra: str) -> Any:
         return import_module(name)
     except ModuleNotFoundError as error:
         raise ImportError(
-            f"this format needs {name}: pip install 'barnabas[{extra}]'", name=error.name
+            f"this format needs {name}: {install_hint(extra)}", name=error.name
         ) from error

@@ -1,0 +1,140 @@
+"""CSV as spreadsheets export it: any common separator, `sep=` lines, titles, empty rows. Pure.
+
+Cells stay text. Nothing here guesses that `007` or `1.234` is a number.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections import Counter
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from barnabas.serialization.text import TextError
+
+SEPARATORS: Final = ",;\t|"
+MAX_ROW_CHARS: Final = 16 * 1024 * 1024
+_SAMPLE_ROWS: Final = 50
+_DECLARED: Final = re.compile(r'"?sep=(.)"?[,;\t]*[\r\n]', re.IGNORECASE)
+
+
+class Row(NamedTuple):
+    """The cells of a row, and the line on which it starts (from 1)."""
+
+    line: int
+    cells: list[str]
+
+
+def detect_separator(sample: str) -> str:
+    """The separator that cuts the most rows of `sample` into the same number of cells.
+
+    Excel's `sep=;` line decides where there is one. A single column gives a comma.
+    """
+    if declared := _DECLARED.match(sample):
+        return declared[1]
+    return max(SEPARATORS, key=lambda separator: _score(sample, separator))
+
+
+def _score(sample: str, separator: str) -> tuple[bool, int, int]:
+    reader = csv.reader(io.StringIO(sample, newline=""), delimiter=separator)
+    try:
+        widths = [len(row) for row in islice(filter(None, reader), _SAMPLE_ROWS)]
+    except csv.Error:
+        widths = []
+    counts = Counter(width for width in widths if width > 1)
+    if not counts:
+        return False, 0, 0
+    width, rows = counts.most_common(1)[0]
+    # A separator that is missing from most rows is just a character in a single column.
+    if widths[0] == 1 and rows * 2 < len(widths) and (rows < 2 or widths[-1] == 1):
+        return False, 0, 0
+    return True, rows, width
+
+
+class RowReader:
+    """Cuts a stream of text into rows. Empty rows are skipped; quoted cells may span lines."""
+
+    def __init__(self, separator: str | None = None) -> None:
+        """Without `separator` it is detected from the first lines."""
+        self.separator = separator
+        self._pending = ""
+        self._line = 1
+        csv.field_size_limit(max(csv.field_size_limit(), MAX_ROW_CHARS))
+
+    def feed(self, text: str, *, final: bool = False) -> list[Row]:
+        """The rows that `text` completes; `final` at the end of the stream. Raises `TextError`."""
+        self._pending += text
+        lines = io.StringIO(self._pending, newline="").readlines()
+        # The last line may be unfinished, and a CR may be half of a CRLF.
+        rest = lines.pop() if lines and not final and not lines[-1].endswith("\n") else ""
+        rows: list[Row] = []
+        if self.separator is None and (final or sum(bool(line.strip()) for line in lines) > 1):
+            self.separator = detect_separator("".join(lines[: 4 * _SAMPLE_ROWS]))
+        if self.separator is not None:
+            used = self._parse(lines, self.separator, rows, final)
+            self._line += used
+            self._pending = "".join(lines[used:]) + rest
+        if len(self._pending) > MAX_ROW_CHARS:
+            raise TextError(
+                f"line {self._line}: the row is longer than {MAX_ROW_CHARS} characters; "
+                "is a quote not closed?"
+            )
+        return rows
+
+    def _parse(self, lines: list[str], separator: str, rows: list[Row], final: bool) -> int:
+        """Append the complete rows of `lines` to `rows`; returns how many lines they take."""
+        reader = csv.reader(lines, delimiter=separator, strict=True)
+        used = 0
+        try:
+            for cells in reader:
+                declaration = self._line + used == 1 and _DECLARED.match(lines[0])
+                if not declaration and any(cell.strip() for cell in cells):
+                    rows.append(Row(self._line + used, cells))
+                used = reader.line_num
+        except csv.Error as error:
+            unfinished = "unexpected end of data" in str(error)
+            if final or not unfinished:
+                reason = "a quote is not closed" if unfinished else f"bad quoting ({error})"
+                raise TextError(f"line {self._line + used}: {reason}") from None
+        return used
+
+
+def title_rows(rows: Sequence[Row]) -> int:
+    """How many of the first rows of a table are titles or comments above its header."""
+    if not rows:
+        return 0
+    width = Counter(len(row.cells) for row in rows[:_SAMPLE_ROWS][::-1]).most_common(1)[0][0]
+    for index, (_, cells) in enumerate(rows[:_SAMPLE_ROWS]):
+        filled = max(at for at, cell in enumerate(cells, 1) if cell.strip())
+        comment = cells[0].startswith("#") and len(cells) != width
+        if not comment and (width == 1 or filled > max(1, (width - 1) // 2)):
+            return index
+    return 0
+
+
+def column_names(header: Row) -> list[str]:
+    """The names in a header row; unnamed columns at its end are left out, others are `column_N`.
+
+    Raises `TextError` for a name that occurs twice.
+    """
+    names = [cell.strip() for cell in header.cells]
+    while names and not names[-1]:
+        names.pop()
+    names = [name or f"column_{at}" for at, name in enumerate(names, 1)]
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise TextError(f"line {header.line}: the header has the column {name!r} twice")
+    return names
+
+
+def named_cells(names: Sequence[str], row: Row) -> dict[str, str]:
+    """A row by column name. Raises `TextError` if it has too few or too many cells."""
+    cells = row.cells
+    if len(cells) < len(names) or any(cell.strip() for cell in cells[len(names) :]):
+        raise TextError(
+            f"line {row.line}: the header has {len(names)} columns, this row has {len(cells)}"
+        )
+    return dict(zip(names, cells, strict=False))
