@@ -117,7 +117,7 @@ BUGS = (
         "server/coordinators/runtime.py",
         "if response is _KNOWN or len(replies) == 1:",
         "if replies:",
-        ("tests/unit/server/test_crowd.py::test_a_rebalance_goes_on_in_many_turns",),
+        ("tests/unit/server/test_group_waves.py::test_a_rebalance_goes_on_in_many_turns",),
     ),
     Bug(
         "the end of the log is not loaded",
@@ -138,23 +138,12 @@ BUGS = (
     Bug(
         "a load never pauses",
         "A shard of very many records is loaded in one go: nobody else is served meanwhile.",
-        "server/scheduling/turns.py",
-        "return self._looks >= LOOKS or self._turns.over(self._end_ns)",
+        "server/scheduling/scheduler.py",
+        "return self._checks >= MAX_CHECKS or self._scheduler.now_ns() >= self._end_ns",
         "return False",
         (
             "tests/unit/server/coordinators/test_loading.py"
             "::test_a_turn_takes_few_records_even_when_time_stands_still",
-        ),
-    ),
-    Bug(
-        "a load does not let events pass",
-        "While offsets are loaded, each event waits in every turn of the loop that it goes through.",
-        "server/scheduling/turns.py",
-        "while self._patience.lets_pass:",
-        "while False:",
-        (
-            "tests/unit/server/coordinators/test_turns.py"
-            "::test_an_event_passes_first_whenever_it_comes",
         ),
     ),
     Bug(

@@ -20,40 +20,22 @@ VIOLATED = r"^\d+ violations(.|\n)*\b({})\b"
 
 BUGS = (
     Bug(
-        "no patience with events",
-        "What may wait works in each of the turns that an event goes through.",
-        "server/scheduling/foreground.py",
-        "begun == self._seen or",
-        "begun >= self._seen or",
-        ("tests/unit/server/test_foreground.py::test_an_event_passes_those_who_have_time",),
+        "client work does not yield",
+        "Deferred work and time slices run in each of the iterations that an event goes through.",
+        "server/scheduling/scheduler.py",
+        "and self._yields < MAX_YIELDS:",
+        "and self._yields < 0:",
+        (
+            "tests/unit/server/test_scheduler.py::test_deferred_work_yields_to_events_but_does_not_starve",
+        ),
     ),
     Bug(
-        "bytes of a client that is not read",
-        "What a client that gives way sends is read although its connection is paused.",
-        "host/giving_way.py",
-        """        if self._left:
-            self._way.end(self._descriptor)
-""",
-        """        if self._left:
-            pass
-""",
-        ("tests/unit/host/test_giving_way.py::test_what_is_paused_is_not_read",),
-    ),
-    Bug(
-        "a repeated Fetch that is another",
-        "A Fetch with another limit for its partition gets as much as the one before.",
-        "server/replicas/repeated_fetch.py",
-        "and frame.endswith(self._after)",
-        "and frame.endswith(self._after[-1:])",
-        ("tests/unit/server/test_repeated_fetch.py::test_only_the_offset_may_be_another",),
-    ),
-    Bug(
-        "news after the answer was foreseen",
-        "Who reads on is told what was so before the last event.",
-        "server/replicas/foresight.py",
-        "operation.session.waiter = self._in_vain",
-        "operation.session.waiter = None",
-        ("tests/unit/server/test_foresight.py::test_news_are_told_at_once",),
+        "any client is a replica",
+        "A client without ClusterAction gets the replicas' memory and priority by its client id.",
+        "server/network/connection.py",
+        "if context.may_act_as_node(self):",
+        "if context:",
+        ("tests/unit/server/test_traffic_classes.py::test_a_higher_class_needs_cluster_action",),
     ),
     Bug(
         "acknowledged before the sync",
@@ -177,16 +159,16 @@ BUGS = (
         "a read is begun in one go",
         "Thousands of small requests of one read hold the loop together.",
         "server/network/connection.py",
-        "left -= 1",
-        "pass",
+        "left -= 1\n            self._receive(",
+        "self._receive(",
         (FRAMING + "test_one_read_begins_few_requests_in_each_turn_of_the_loop",),
     ),
     Bug(
         "a backlog is begun in one go",
         "What waited for one answer holds the loop, however much it is.",
         "server/network/connection.py",
-        "left -= 1",
-        "pass",
+        "left -= 1\n            backlog.popleft()",
+        "backlog.popleft()",
         (FRAMING + "test_what_waited_for_an_answer_begins_in_few_requests_at_a_time",),
     ),
     Bug(
@@ -323,7 +305,7 @@ BUGS = (
         "connections take the files of logs",
         "Clients may open so many connections that a log cannot open its files and fails.",
         "server/network/connection_limits.py",
-        "if self._most is not None and self._total > self._most:",
+        "if self._most is not None and self._total > self._most and not reserved:",
         "if self._most is not None and self._total < 0:",
         (CONNECTION + "test_open_files_bound_connections_whatever_is_configured",),
     ),

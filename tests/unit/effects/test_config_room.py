@@ -23,7 +23,7 @@ from barnabas.wire.messages.describe_configs_request import (
 from barnabas.wire.messages.describe_configs_response import DescribeConfigsResponse
 from tests.unit.effects.test_kept_state import LONG, fill
 from tests.unit.server.calm import Session, calm
-from tests.unit.server.test_slices import Seen
+from tests.unit.server.test_time_slicing import Seen
 
 LIMIT = "barnabas.configs.max.bytes"
 FULL = ErrorCode.THROTTLING_QUOTA_EXCEEDED

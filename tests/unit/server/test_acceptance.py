@@ -153,9 +153,8 @@ def test_a_listener_may_have_a_limit_of_its_own() -> None:
     assert counted.admit("OUTER", "a") is None
     assert "listener OUTER" in (counted.admit("OUTER", "a") or "")
     counted.leave("OUTER", "a")
-    assert counted.admit("CONTROLLER", "a") is None
-    assert counted.admit("CONTROLLER", "a") is None
-    assert counted.admit("CONTROLLER", "a") is not None
+    assert [counted.admit("CONTROLLER", "a") for _ in range(3)] == [None] * 3, "never refused"
+    assert "max.connections=3" in counted.admit("OUTER", "a")
     # Brokers reach each other even then, up to the limit of their own listener.
     assert counted.admit("INNER", "a") is None
     assert [counted.admit("INNER", "a") is None for _ in range(3)] == [True, True, False]

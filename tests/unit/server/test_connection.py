@@ -9,12 +9,12 @@ import pytest
 
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.host.memory import resize
-from barnabas.ports import Buffer, Patience, Span
+from barnabas.ports import Buffer, Span
 from barnabas.security.principal import ANONYMOUS
 from barnabas.server.network.connection import Connection
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.network.listener import ListenerContext
-from barnabas.server.network.memory_budget import MemoryBudget
+from barnabas.server.network.memory_budget import budgets
 from barnabas.server.requests.dispatch import Entry
 from barnabas.server.requests.limits import (
     BACKLOG_BYTES,
@@ -25,7 +25,7 @@ from barnabas.server.requests.limits import (
 from barnabas.server.requests.quotas import Quotas
 from barnabas.server.requests.request import Payload, Request
 from barnabas.server.requests.request_times import RequestRecorder
-from barnabas.server.scheduling.foreground import Foreground
+from barnabas.server.scheduling.scheduler import CLIENT, Scheduler
 
 PRODUCE, FETCH, METADATA, COMMIT, JOIN, HEARTBEAT = 0, 1, 3, 8, 11, 12
 MAX_REQUEST = 1 << 20
@@ -38,7 +38,6 @@ class FakeTransport:
         self.sent = bytearray()
         self.closed = False
         self.reading = True
-        self.gave_way = 0
         self.expected = [1]
 
     def write(self, data: Buffer) -> None:
@@ -65,10 +64,6 @@ class FakeTransport:
 
     def get_write_buffer_size(self) -> int:
         return 0
-
-    def give_way(self, patience: Patience) -> None:
-        assert isinstance(patience.lets_pass, bool)
-        self.gave_way += 1
 
     def expect(self, n: int) -> None:
         self.expected.append(n)
@@ -135,7 +130,8 @@ class Server:
         self.exclusive: bool | None = None
         self.clock = FakeClock()
         self.recorder = RequestRecorder(self.clock.monotonic_ns, -1)
-        self.memory = MemoryBudget(RECEIVE_BYTES, resize)
+        self.budgets = budgets(RECEIVE_BYTES, resize)
+        self.memory = self.budgets[CLIENT]
         self.config = BrokerConfig.from_properties(default_properties("/d") | (settings or {}))
         self.quotas = Quotas(self.config, self.clock)
         table = {
@@ -150,9 +146,10 @@ class Server:
             controller=False,
             principal=ANONYMOUS,
             max_request_bytes=MAX_REQUEST,
-            memory=self.memory,
+            budgets=self.budgets,
+            may_act_as_node=lambda _: True,
             limits=ConnectionLimits(lambda: self.config),
-            foreground=Foreground(self.later.append),
+            scheduler=Scheduler(self.clock, self.later.append),
             recorder=self.recorder,
             clock=self.clock,
             quotas=self.quotas,

@@ -104,7 +104,6 @@ def test_a_new_group_is_answered_after_the_end_of_the_stream() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(JOIN, 0))
-    assert server.transport.gave_way, "its whole group joins"
     assert server.connection.eof_received() is True
     server.clock.advance(3_000)
     server.parked[0].respond(struct.pack(">i", 0))

@@ -10,13 +10,13 @@ import pytest
 
 from barnabas.server.coordinators import markers
 from barnabas.server.replicas.append import Appended, append_own
-from barnabas.server.scheduling.turns import LOOKS
+from barnabas.server.scheduling.scheduler import MAX_CHECKS
 from barnabas.wire.errors import ErrorCode
 from tests.unit.server.calm import Session, calm
 from tests.unit.server.transacting import PLAIN_END, Transactor
 
 NONE = ErrorCode.NONE
-AT_MOST = markers.AT_ONCE * LOOKS
+AT_MOST = markers.AT_ONCE * MAX_CHECKS
 """Markers in one turn of the loop, where the clock stands still."""
 
 

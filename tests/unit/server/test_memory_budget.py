@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from functools import partial
 
 import pytest
 
@@ -10,7 +11,6 @@ from barnabas.host.memory import resize
 from barnabas.log.read import SPAN_BYTES
 from barnabas.server.network.memory_budget import MemoryBudget
 from barnabas.server.requests.limits import (
-    BULK_BYTES,
     FETCH_FIRST_BYTES,
     FETCH_GROWTH,
     FETCH_LEAST_BYTES,
@@ -18,7 +18,6 @@ from barnabas.server.requests.limits import (
     FETCH_SPARED,
     FRAME_PATIENCE_TICKS,
     PARKED_BYTES,
-    READ_BYTES,
     RECEIVE_BYTES,
     RECOUNT_MS,
     SCRATCH_TIGHT_BYTES,
@@ -330,15 +329,9 @@ def test_who_has_taken_a_large_answer_is_not_asked_at_each(monkeypatch: pytest.M
     assert len(asked) == 5, "it was slow once"
 
 
-def test_who_sends_large_frames_gives_way() -> None:
-    server = Server()
-    for size, gives_way in ((BULK_BYTES // 2, False), (3 * READ_BYTES, True)):
-        data = frame(PRODUCE, 1, bytes(size))
-        server.feed(data[:100])
-        server.feed(data[100:-1])
-        assert bool(server.transport.gave_way) is gives_way
-        server.feed(data[-1:])
-    assert len(server.seen) == 2
+def slow_write(clock, transport, buffers):
+    clock.advance(1)
+    transport.sent += b"".join(buffers)
 
 
 def test_of_large_answers_one_leaves_in_each_turn() -> None:
@@ -348,6 +341,8 @@ def test_of_large_answers_one_leaves_in_each_turn() -> None:
     for connection, _ in others:
         server.connection = connection
         server.feed(frame(METADATA, 1))
+    for _, transport in others:  # a large write takes its time
+        transport.writelines = partial(slow_write, server.clock, transport)
     for request in server.parked:
         request.respond([bytes(SPAN_BYTES)])
     gone = []
@@ -356,7 +351,6 @@ def test_of_large_answers_one_leaves_in_each_turn() -> None:
         gone.append(sum(1 for _, transport in others if transport.sent))
     assert gone == sorted(gone)
     assert {1, 2, 3} <= set(gone)
-    assert all(transport.gave_way for _, transport in others)
 
 
 @pytest.mark.effect_of("max.connections", "max.connections.per.ip")

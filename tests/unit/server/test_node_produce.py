@@ -13,7 +13,7 @@ from barnabas.records.batch import read_header
 from barnabas.records.compression import Codec
 from barnabas.server.handlers.produce import REFUSED_KIB_NS
 from barnabas.server.requests.limits import BULK_BYTES
-from barnabas.server.scheduling.time_slicing import CREDIT_NS, SHARE
+from barnabas.server.scheduling.cpu_throttle import BURST_NS, SHARE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse
@@ -24,6 +24,7 @@ from barnabas.wire.messages.produce_request import (
 )
 from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.unit.server.calm import Session, calm, records
+from tests.unit.server.test_time_slicing import client_at
 
 HOUR_MS = 3_600_000
 
@@ -37,6 +38,20 @@ def test_every_version_is_answered() -> None:
             assert answer.log_append_time_ms == -1
             assert version < 5 or answer.log_start_offset == 0
         assert await s.values("t") == [b"%d" % version for version in range(3, 14)]
+
+    calm(scenario)
+
+
+@pytest.mark.parametrize("version", range(3, 14))
+def test_the_second_request_takes_the_fast_path_in_every_version(version, monkeypatch):
+    async def scenario(s):
+        await s.create("t", message_timestamp_type="LogAppendTime")
+        first = await s.produce("t", s.batch(b"a"), version=version)
+        monkeypatch.delattr("barnabas.server.handlers.produce._slow")
+        second = await s.produce("t", s.batch(b"b"), version=version)
+        assert second.log_append_time_ms >= first.log_append_time_ms > 0
+        first.base_offset, first.log_append_time_ms = 1, second.log_append_time_ms
+        assert second == first
 
     calm(scenario)
 
@@ -299,7 +314,7 @@ def test_who_sends_what_is_too_large_again_and_again_waits() -> None:
             return s.now - before
 
         assert await waited_ms(10 * BULK_BYTES, ErrorCode.MESSAGE_TOO_LARGE) < 50
-        s.broker.slices.charge(s.host.address, CREDIT_NS)
+        s.broker.cpu_throttle.charge(client_at(s.host.address), BURST_NS)
         assert await waited_ms(100, ErrorCode.NONE) < 50
         assert await waited_ms(BULK_BYTES // 2, ErrorCode.MESSAGE_TOO_LARGE) < 50
         rest_ms = SHARE * 10 * BULK_BYTES // 1024 * REFUSED_KIB_NS // 1_000_000

@@ -9,7 +9,7 @@ import pytest
 from barnabas.groups.shard import GroupShard
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.markers import Marker, _append
-from barnabas.server.scheduling import turns
+from barnabas.server.scheduling import scheduler
 from barnabas.server.scheduling.chunked_partitions import AT_ONCE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
@@ -109,7 +109,7 @@ def test_what_comes_behind_the_marker_is_refused(monkeypatch: pytest.MonkeyPatch
             marker = Marker(*x.who, False, 0, 1)
             assert _append(s.broker, s.hosted(CONSUMER_OFFSETS, number), marker) is NONE
 
-        monkeypatch.setattr(turns, "LOOKS", 1)
+        monkeypatch.setattr(scheduler, "MAX_CHECKS", 1)
         monkeypatch.setattr(GroupShard, "commit_in_transaction", interrupted)
         codes = await commit(x, 3)
         assert codes[:AT_ONCE] == [NONE] * AT_ONCE

@@ -12,7 +12,7 @@ from barnabas.metadata.controller.topics import create_topics_in_steps
 from barnabas.metadata.image import Partition
 from barnabas.metadata.steps import AT_ONCE, STEP
 from barnabas.server.replicas import replica_manager
-from barnabas.server.scheduling.turns import LOOKS
+from barnabas.server.scheduling.scheduler import MAX_CHECKS
 from barnabas.testing.sim.disk import SimDisk
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_partitions_request import (
@@ -25,9 +25,9 @@ from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest
 from barnabas.wire.messages.delete_topics_response import DeleteTopicsResponse
 from tests.unit.server.calm import Session, calm
-from tests.unit.server.test_slices import Seen
+from tests.unit.server.test_time_slicing import Seen
 
-MOST = max(AT_ONCE, LOOKS) * STEP
+MOST = max(AT_ONCE, MAX_CHECKS) * STEP
 WIDE = 2 * MOST
 
 

@@ -430,8 +430,8 @@ class CoordinatorRuntime(Generic[S]):
         slot.epoch = hosted.replica.leader_epoch
         try:
             doors = Doors(broker.executor, broker.clock, broker.keep)
-            turn = broker.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
-            count = await load_shard(hosted, slot.shard, self._types, doors, turn)
+            job = broker.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
+            count = await load_shard(hosted, slot.shard, self._types, doors, job)
         except KafkaError as failure:
             error = failure.code
         except (OSError, LogDamaged) as failure:

@@ -6,7 +6,7 @@ TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_TOPIC
 NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR, and what `append` finds in the batch.
 With acks=0 there is no answer; an error closes the connection.
 
-The usual request (one partition that was produced to before, flexible version) takes the fast path:
+The usual request (one partition that was produced to before, no transaction) takes the fast path:
 the bytes that name topic and partition are looked up, not decoded.
 """
 
@@ -57,6 +57,15 @@ _TAIL: Final = Struct(">4six")
 _FAST_TAIL: Final = b"\x01\x00\x00\x00" + b"\x00\x00\x00\x00" + b"\x00"
 _FAST_END: Final = b"\x00\x00\x00"
 
+# Before flexible versions: null transactional id, acks, timeout, one topic, the length of its name.
+_OLD_START: Final = Struct(">hhiih")
+_ONE: Final = _INDEX.pack(1)
+#: Behind the partition's index, by version: error, offset, append time; from v5 the log start offset;
+#: in v8 no record errors and a null message; the throttle time.
+_RESULT_V3: Final = Struct(">hqqi")
+_RESULT_V5: Final = Struct(">hqqqi")
+_RESULT_V8: Final = Struct(">hqqqihi")
+
 
 class FastAcknowledgement:
     """A one-partition produce that waits for its offset."""
@@ -94,6 +103,16 @@ def _fast_response(
     log_start_offset: int,
     throttle_ms: int,
 ) -> bytes:
+    version = request.api_version
+    if version < FLEXIBLE_FROM:
+        base, time = appended.base_offset, appended.append_time
+        if version == 8:
+            result = _RESULT_V8.pack(error, base, time, log_start_offset, 0, -1, throttle_ms)
+        elif version >= 5:
+            result = _RESULT_V5.pack(error, base, time, log_start_offset, throttle_ms)
+        else:
+            result = _RESULT_V3.pack(error, base, time, throttle_ms)
+        return _INDEX.pack(request.correlation_id) + head + result
     return (
         _CORRELATION.pack(request.correlation_id)
         + head
@@ -119,6 +138,23 @@ def handle(broker: Broker, request: Request) -> Payload | None:
                 batch = _only_batch(request, end)
                 if batch is not None and ACKS_ALL <= acks <= ACKS_LEADER:
                     return _fast(broker, request, hosted, head, acks, timeout_ms, batch)
+    elif request.size > request.body + 32:
+        frame, body = request.frame, request.body
+        no_id, acks, timeout_ms, topics, length = _OLD_START.unpack_from(frame, body)
+        end = body + 22 + length
+        if no_id == -1 and topics == 1 and length > 0 and end + 4 < len(frame):
+            head = bytes(frame[body + 8 : end])
+            hosted = broker.partitions.produced_by_name.get(head)
+            whole = _INDEX.unpack_from(frame, end)[0] == len(frame) - end - 4
+            if (
+                hosted is not None
+                and whole
+                and ACKS_ALL <= acks <= ACKS_LEADER
+                and not hosted.error()
+            ):
+                return _fast(
+                    broker, request, hosted, head, acks, timeout_ms, request.view[end + 4 :]
+                )
     return _slow(broker, request)
 
 
@@ -423,12 +459,15 @@ def _remember(broker: Broker, request: Request, outcome: Outcome) -> None:
     Not for internal topics: who may write there depends on more than the partition.
     """
     hosted = outcome.hosted
-    if request.api_version < FLEXIBLE_FROM or hosted is None or hosted.topic in INTERNAL_TOPICS:
+    if hosted is None or hosted.topic in INTERNAL_TOPICS:
         return
     by_id = request.api_version >= IDS_FROM
     name = hosted.topic.encode()
     if not by_id and len(name) > FAST_NAME_MAX:
         return
-    topic = hosted.topic_id if by_id else bytes([len(name) + 1]) + name
-    head = b"\x02" + topic + b"\x02" + _INDEX.pack(hosted.index)
+    if request.api_version < FLEXIBLE_FROM:
+        head = _ONE + len(name).to_bytes(2) + name + _ONE + _INDEX.pack(hosted.index)
+    else:
+        topic = hosted.topic_id if by_id else bytes([len(name) + 1]) + name
+        head = b"\x02" + topic + b"\x02" + _INDEX.pack(hosted.index)
     broker.partitions.remember_produced(hosted, head, by_id=by_id)

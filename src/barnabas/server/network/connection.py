@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
+from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -81,6 +82,7 @@ class Connection:
         "header_tail",
         "local",
         "memory",
+        "on_lost",
         "parked",
         "peer",
         "pending",
@@ -119,6 +121,8 @@ class Connection:
         self.local = ("", 0)
         #: A long-polling Fetch, to be told when the client is gone.
         self.parked: Parked | None = None
+        #: Called when the socket is gone; the controller watches heartbeat connections with it.
+        self.on_lost: Callable[[], None] | None = None
 
     @property
     def tick(self) -> int:
@@ -187,6 +191,8 @@ class Connection:
             if self.parked is not None:
                 self.parked.abandon()
         self._context.lost(self)
+        if self.on_lost is not None:
+            self.on_lost()
 
     def _leave(self) -> None:
         """The client is gone: what it sent (acks=0, maybe) is carried out, and not answered."""

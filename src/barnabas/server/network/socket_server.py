@@ -38,9 +38,15 @@ class SocketServer:
         self._following = self._changed = False
         self._closed = False
 
+    async def open_for_controller(self) -> None:
+        """Open the controller's listeners and serve them at once. Raises `CannotListen`."""
+        for endpoint in self._broker.config.controller_listeners:
+            with opening(str(endpoint)):
+                (await self._open(endpoint, self._broker)).serve()
+
     async def open(self) -> None:
-        """Open what the configuration says. Raises `CannotListen`."""
-        for endpoint in self._broker.config.listeners:
+        """Open the listeners that are not open yet; `serve` follows. Raises `CannotListen`."""
+        for endpoint in list(self._new()):
             with opening(str(endpoint)):
                 await self._open(endpoint, self._broker)
         self._tell_of_nat()

@@ -58,7 +58,7 @@ class Authorization:
     def topic(self, request: Request, operation: Operation, name: str) -> bool:
         """May the principal do this to a topic?"""
         return self._authorizer.authorize(
-            request.principal, request.connection.peer[0], operation, ResourceType.TOPIC, name
+            request.principal, request.client_host, operation, ResourceType.TOPIC, name
         )
 
     def resource(
@@ -66,14 +66,14 @@ class Authorization:
     ) -> bool:
         """May the principal do this to a group or a transactional id?"""
         return self._authorizer.authorize(
-            request.principal, request.connection.peer[0], operation, kind, name
+            request.principal, request.client_host, operation, kind, name
         )
 
     def cluster(self, request: Request, operation: Operation) -> bool:
         """May the principal do this to the cluster?"""
         return self._authorizer.authorize(
             request.principal,
-            request.connection.peer[0],
+            request.client_host,
             operation,
             ResourceType.CLUSTER,
             CLUSTER_NAME,
@@ -92,14 +92,14 @@ class Authorization:
     def group(self, request: Request, operation: Operation, name: str) -> bool:
         """May the principal do this to a group?"""
         return self._authorizer.authorize(
-            request.principal, request.connection.peer[0], operation, ResourceType.GROUP, name
+            request.principal, request.client_host, operation, ResourceType.GROUP, name
         )
 
     def viewer(self, request: Request) -> tuple[Principal, str] | None:
         """For whom answers differ: nobody, if everybody may do everything."""
         if isinstance(self._authorizer, AllowAll):
             return None
-        return request.principal, request.connection.peer[0]
+        return request.principal, request.client_host
 
     def any_topic(self, request: Request, operation: Operation, names: Iterable[str]) -> bool:
         """May the principal do this to at least one of the topics?"""
@@ -110,7 +110,7 @@ class Authorization:
         bits = 0
         for operation in _OPERATIONS[resource]:
             if self._authorizer.authorize(
-                request.principal, request.connection.peer[0], operation, resource, name
+                request.principal, request.client_host, operation, resource, name
             ):
                 bits |= 1 << operation
         return bits

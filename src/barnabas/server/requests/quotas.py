@@ -160,10 +160,10 @@ class Mutations:
         THROTTLING_QUOTA_EXCEEDED."""
         if not self._quotas.active:
             return
-        connection, now_ms = self._request.connection, self._now_ms()
+        request, now_ms = self._request, self._now_ms()
         throttle_ms = self._quotas.clients.mutations.take(
-            connection.principal.name,
-            connection.client_id,
+            request.principal.name,
+            request.client_id,
             partitions,
             now_ms,
             strict=self._strict,

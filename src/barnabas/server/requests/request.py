@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 from barnabas.ports import Buffer, Span
 from barnabas.server.requests.limits import ELEMENTS_OF
@@ -29,6 +29,14 @@ M = TypeVar("M", bound=Message)
 _GONE: Final = bytearray()
 
 
+class Origin(NamedTuple):
+    """The client of a request that a broker has forwarded in an Envelope."""
+
+    principal: Principal
+    host: str
+    client_id: str
+
+
 class Request:
     """A frame with its parsed header, and the place where its answer goes.
 
@@ -49,6 +57,7 @@ class Request:
         "exclusive",
         "frame",
         "left_ns",
+        "origin",
         "patience_ns",
         "payload",
         "settled",
@@ -91,16 +100,27 @@ class Request:
         self.exclusive = api_key != 0
         self.payload: Payload | None = None
         self.settled = False
+        self.origin: Origin | None = None
 
     @property
     def principal(self) -> Principal:
         """Who asks."""
-        return self.connection.principal
+        return self.connection.principal if self.origin is None else self.origin.principal
+
+    @property
+    def client_host(self) -> str:
+        """The client's address."""
+        return self.connection.peer[0] if self.origin is None else self.origin.host
+
+    @property
+    def via_broker(self) -> bool:
+        """Whether the client sent it to a broker listener, of this node or of one that forwarded it."""
+        return self.origin is not None or not self.connection.on_controller
 
     @property
     def client_id(self) -> str:
         """The client id of the request header; null is the empty string."""
-        return self.connection.client_id
+        return self.connection.client_id if self.origin is None else self.origin.client_id
 
     def decode(self, cls: type[M]) -> M:
         """The body as a message. Raises `ProtocolError`."""

@@ -108,7 +108,7 @@ class ResponseLimiters:
         connection = request.connection
         key = connection.traffic_class, LIMITER_OF.get(API[request.api_key].name, 0)
         if key not in self._limiters:
-            self._limiters[key] = ResponseLimiter(self._broker, connection.memory)
+            self._limiters[key] = ResponseLimiter(self._broker, self._broker.budgets[key[0]])
         return self._limiters[key]
 
 

@@ -15,35 +15,28 @@ from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, Doors, load_shard
 from barnabas.server.replicas.append import append_own
 from barnabas.server.replicas.partition import HostedPartition
-from barnabas.server.scheduling.foreground import Foreground
-from barnabas.server.scheduling.turns import (
-    AWAY_NS,
-    BACK_NS,
-    BESIDE_OTHERS_NS,
-    LOOKS,
-    SLICE_NS,
-    Turn,
-    Turns,
-)
+from barnabas.server.scheduling.scheduler import BACKGROUND, MAX_CHECKS, SLICE_NS, Job, Scheduler
 from tests.unit.server.coordinators.test_runtime import Desk, Numbers, Paper, at_desk
 
 MANY = 9_000
-NOBODY = Foreground(lambda _: None)
-"""No client waits for anything."""
 
 
-class CountedTurns(Turns):
+def call_soon(work):
+    asyncio.get_running_loop().call_soon(work)
+
+
+class CountedScheduler(Scheduler):
     """Notes how many records are replayed in each turn, by all together."""
 
     def __init__(self, clock: Any, *shards: Numbers) -> None:
-        super().__init__(clock, NOBODY)
+        super().__init__(clock, call_soon)
         self._shards = shards
         self._totals = [0]
 
-    async def ask(self, turn: Turn) -> int:
+    async def next_slice(self, turn: Job) -> int:
         """Count before the turn is given away, and when it is given."""
         self._note()
-        end_ns = await super().ask(turn)
+        end_ns = await super().next_slice(turn)
         self._note()
         return end_ns
 
@@ -105,19 +98,21 @@ def doors(desk: Desk, kept: list[None] | None = None) -> Doors:
 
 
 def load(
-    desk: Desk, hosted: HostedPartition, shard: Numbers, turns: Turns, urgent: bool = False
+    desk: Desk, hosted: HostedPartition, shard: Numbers, turns: Scheduler, urgent: bool = False
 ) -> Coroutine[Any, Any, int]:
     """Load a shard from it."""
-    return load_shard(hosted, shard, GROUP_RECORDS, doors(desk), turns.join(lambda: urgent))
+    return load_shard(
+        hosted, shard, GROUP_RECORDS, doors(desk), turns.job(BACKGROUND, lambda: urgent)
+    )
 
 
 def test_a_turn_takes_few_records_even_when_time_stands_still() -> None:
     async def scenario(desk: Desk) -> None:
         hosted, shard = await filled(desk), Numbers()
-        turns = CountedTurns(desk.broker.clock, shard)
+        turns = CountedScheduler(desk.broker.clock, shard)
         assert await load(desk, hosted, shard, turns) == MANY
         assert len(shard.numbers) == MANY
-        assert max(turns.busy) <= LOOKS * RECORDS_AT_ONCE
+        assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
         assert len(turns.busy) > 1
 
     at_desk(scenario)
@@ -129,7 +124,7 @@ def test_markers_are_replayed() -> None:
         ends = [(7, True), (8, False)]
         for producer_id, commit in ends:
             append_own(hosted, build_marker(producer_id, 0, EndMarker(commit, 0), 1))
-        await load(desk, hosted, shard, Turns(desk.broker.clock, NOBODY))
+        await load(desk, hosted, shard, Scheduler(desk.broker.clock, call_soon))
         assert shard.markers == ends
 
     at_desk(scenario)
@@ -138,7 +133,7 @@ def test_markers_are_replayed() -> None:
 def test_a_turn_ends_when_its_time_is_up() -> None:
     async def scenario(desk: Desk) -> None:
         hosted, shard = await filled(desk), Numbers()
-        turns = CountedTurns(SlowClock(desk.broker.clock, SLICE_NS // 3), shard)
+        turns = CountedScheduler(SlowClock(desk.broker.clock, SLICE_NS // 3), shard)
         assert await load(desk, hosted, shard, turns) == MANY
         assert len(shard.numbers) == MANY
         assert max(turns.busy) <= 4 * RECORDS_AT_ONCE
@@ -146,50 +141,11 @@ def test_a_turn_ends_when_its_time_is_up() -> None:
     at_desk(scenario)
 
 
-class HandClock:
-    """A clock that a test sets."""
-
-    now = 0
-
-    def monotonic_ns(self) -> int:
-        """Where it was set."""
-        return self.now
-
-    async def sleep(self, delay_ms: int) -> None:
-        """Until the next turn."""
-        await asyncio.sleep(delay_ms)
-
-    def call_later(self, _: int, work: Callable[[], None]) -> None:
-        """In the next turn of the loop."""
-        asyncio.get_running_loop().call_soon(work)
-
-
-def test_turns_are_short_while_others_use_the_loop() -> None:
-    clock = HandClock()
-    turns = Turns(clock, NOBODY)  # type: ignore[arg-type]
-    turn = turns.join(lambda: False)
-
-    async def given(others_ns: int) -> int:
-        """How long a turn may take after the loop was with others for so long."""
-        asyncio.get_running_loop().call_soon(setattr, clock, "now", clock.now + others_ns)
-        return await turns.ask(turn) - clock.now
-
-    async def scenario() -> None:
-        assert await given(AWAY_NS) == SLICE_NS
-        assert await given(AWAY_NS + 1) == BESIDE_OTHERS_NS
-        clock.now += BACK_NS - 1
-        assert await given(0) == BESIDE_OTHERS_NS, "they may come back"
-        clock.now += 1
-        assert await given(0) == SLICE_NS
-
-    asyncio.run(scenario())
-
-
 def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> None:
     async def scenario(desk: Desk) -> None:
         hosted = await filled(desk)
         shards = [Numbers() for _ in range(10)]
-        turns = CountedTurns(desk.broker.clock, *shards)
+        turns = CountedScheduler(desk.broker.clock, *shards)
         ended: list[int] = []
 
         async def one(number: int) -> None:
@@ -198,7 +154,7 @@ def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> 
 
         await asyncio.gather(*(one(number) for number in range(10)))
         assert sum(turns.busy) == 10 * MANY
-        assert max(turns.busy) <= LOOKS * RECORDS_AT_ONCE
+        assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
         assert ended == [7, 0, 1, 2, 3, 4, 5, 6, 8, 9]
 
     at_desk(scenario)
@@ -207,7 +163,7 @@ def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> 
 def test_what_is_loaded_is_kept_out_of_collections() -> None:
     async def scenario(desk: Desk) -> None:
         hosted, kept = await filled(desk), list[None]()
-        turn = Turns(desk.broker.clock, NOBODY).join(lambda: False)
+        turn = Scheduler(desk.broker.clock, call_soon).job(BACKGROUND, lambda: False)
         await load_shard(hosted, Numbers(), GROUP_RECORDS, doors(desk, kept), turn)
         assert kept
 
@@ -216,7 +172,7 @@ def test_what_is_loaded_is_kept_out_of_collections() -> None:
 
 def test_a_load_that_is_cancelled_lets_others_go_on() -> None:
     async def scenario(desk: Desk) -> None:
-        hosted, turns = await filled(desk), Turns(desk.broker.clock, NOBODY)
+        hosted, turns = await filled(desk), Scheduler(desk.broker.clock, call_soon)
         first = asyncio.ensure_future(load(desk, hosted, Numbers(), turns))
         second, shard = asyncio.ensure_future(load(desk, hosted, Numbers(), turns)), Numbers()
         await asyncio.sleep(0)
@@ -239,7 +195,7 @@ def test_a_damaged_batch_is_left_out_whole() -> None:
         shard = Numbers()
         while hosted.log.written_offset < hosted.log.end_offset:
             await desk.s.sleep(1)
-        assert await load(desk, hosted, shard, Turns(desk.broker.clock, NOBODY)) == 600
+        assert await load(desk, hosted, shard, Scheduler(desk.broker.clock, call_soon)) == 600
         assert len(shard.numbers) == 600
 
     at_desk(scenario)
@@ -258,9 +214,9 @@ def test_a_large_compressed_batch_is_inflated_off_the_loop() -> None:
         while hosted.log.written_offset < hosted.log.end_offset:
             await desk.s.sleep(1)
         shard = Numbers()
-        turns = CountedTurns(desk.broker.clock, shard)
+        turns = CountedScheduler(desk.broker.clock, shard)
         assert await load(desk, hosted, shard, turns) == 9_010
         assert len(shard.numbers) == 9_010
-        assert max(turns.busy) <= LOOKS * RECORDS_AT_ONCE
+        assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
 
     at_desk(scenario)

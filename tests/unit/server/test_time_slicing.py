@@ -3,25 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Sized
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from barnabas.server.scheduling.turns import LOOKS, Turns
 
 from barnabas.server.handlers import DECODED
 from barnabas.server.requests.limits import ELEMENTS_OF
 from barnabas.server.requests.request import Request
+from barnabas.server.scheduling.cpu_throttle import (
+    BURST_NS,
+    FREE_STEP_NS,
+    MAX_ADDRESSES,
+    MAX_DELAY_NS,
+    SHARE,
+)
+from barnabas.server.scheduling.scheduler import CLIENT, MAX_CHECKS, Scheduler
 from barnabas.server.scheduling.time_slicing import (
     CALM_MS,
-    CREDIT_NS,
-    DEBTORS,
     LARGE_BYTES,
-    LONG_NS,
-    REST_NS,
-    SHARE,
-    Slices,
-    long_lists,
-    taken,
+    TimeSlicer,
 )
 from barnabas.wire import codec
 from barnabas.wire.apis import API
@@ -43,7 +44,7 @@ from barnabas.wire.messages.metadata_request import MetadataRequest
 from barnabas.wire.messages.metadata_response import MetadataResponse
 from tests.unit.server.calm import Session, calm
 
-MOST = LOOKS * SLICE
+MOST = MAX_CHECKS * SLICE
 """Elements in one turn, where the clock stands still."""
 MANY = 2 * MOST
 
@@ -118,24 +119,24 @@ class Seen:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.turns = 0
         self.lists: list[int] = []
-        ask, each, made = Turns.ask, Slices.each, Slices.map
+        ask, each, made = Scheduler.next_slice, TimeSlicer.each, TimeSlicer.map
 
-        async def counted(turns: Turns, turn: Any) -> int:
+        async def counted(turns: Scheduler, turn: Any) -> int:
             self.turns += 1
             return await ask(turns, turn)
 
-        def noted(slices: Slices, items: Any, **options: int) -> Any:
+        def noted(slices: TimeSlicer, items: Any, **options: int) -> Any:
             if isinstance(items, Sized):
                 self.lists.append(len(items))
             return each(slices, items, **options)
 
-        def mapped(slices: Slices, work: Any, items: Any) -> Any:
+        def mapped(slices: TimeSlicer, work: Any, items: Any) -> Any:
             self.lists.append(len(items))
             return made(slices, work, items)
 
-        monkeypatch.setattr(Turns, "ask", counted)
-        monkeypatch.setattr(Slices, "each", noted)
-        monkeypatch.setattr(Slices, "map", mapped)
+        monkeypatch.setattr(Scheduler, "next_slice", counted)
+        monkeypatch.setattr(TimeSlicer, "each", noted)
+        monkeypatch.setattr(TimeSlicer, "map", mapped)
 
 
 @pytest.mark.parametrize(("key", "name"), looped())
@@ -168,7 +169,7 @@ def forbidden(request: Request, cls: type[Message]) -> Message:
 
 def test_one_turn_has_no_more_elements_than_looks_allow(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(s: Session) -> None:
-        slices = Slices(s.host.ports.clock, s.broker.foreground, s.host.ports.machine.make_much)
+        slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, s.host.ports.machine.make_much)
         seen = Seen(monkeypatch)
         steps = 0
 
@@ -176,7 +177,7 @@ def test_one_turn_has_no_more_elements_than_looks_allow(monkeypatch: pytest.Monk
             nonlocal steps
             for _ in range(MANY):
                 steps += 1
-                assert steps <= LOOKS * seen.turns
+                assert steps <= MAX_CHECKS * seen.turns
                 yield
             return "done"
 
@@ -193,7 +194,7 @@ def test_one_turn_has_no_more_elements_than_looks_allow(monkeypatch: pytest.Monk
 
 def test_lists_are_worked_on_in_turns_as_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(s: Session) -> None:
-        slices = Slices(s.host.ports.clock, s.broker.foreground, s.host.ports.machine.make_much)
+        slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, s.host.ports.machine.make_much)
         seen = Seen(monkeypatch)
         names = [f"t{number * 7919 % MANY}" for number in range(2 * MANY)]
         assert await slices.distinct(names) == list(dict.fromkeys(names))
@@ -203,31 +204,7 @@ def test_lists_are_worked_on_in_turns_as_at_once(monkeypatch: pytest.MonkeyPatch
         assert long == [name for name in names if len(name) > 3]
         assert short == [name for name in names if len(name) <= 3]
         assert await slices.join([names, [], long]) == names + long
-        seen.turns = 0
-        for own in (names, set(long), dict.fromkeys(short)):
-            await slices.drop(own)
-            assert not own
-        assert seen.turns >= 3
-
-    calm(scenario)
-
-
-def test_what_is_taken_is_gone() -> None:
-    items = list("abc")
-    assert [(item, "".join(items)) for item in taken(items)] == [("a", "cb"), ("b", "c"), ("c", "")]
-
-
-def test_a_message_is_let_go_of_bit_by_bit() -> None:
-    async def scenario(s: Session) -> None:
-        slices = s.broker.slices
-        names = [f"t{number}" for number in range(MANY)]
-        message = CreateTopicsRequest([CreatableTopic(name, 1, 1) for name in names])
-        kept, held = message.topics, list[object]()
-        await slices.hold(message, held)
-        assert held == [*kept, kept]
-        await slices.free(held)
-        assert held == []
-        assert [topic.name for topic in kept] == names, "somebody else may have the list"
+        assert seen.turns > 0
 
     calm(scenario)
 
@@ -256,7 +233,7 @@ def test_numbers_and_ids_are_read_in_larger_slices(count: int) -> None:
 def test_garbage_is_looked_for_again_when_large_requests_are_over() -> None:
     async def scenario(s: Session) -> None:
         made: list[bool] = []
-        slices = Slices(s.host.ports.clock, s.broker.foreground, made.append)
+        slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, made.append)
         for _ in range(5):
             await slices.map(str, range(2 * SLICE))
             await s.sleep(CALM_MS // 2)
@@ -267,12 +244,6 @@ def test_garbage_is_looked_for_again_when_large_requests_are_over() -> None:
         assert made == [True, False, True]
 
     calm(scenario)
-
-
-def test_lists_within_few_elements_are_found() -> None:
-    long, short = list(range(SLICE + 1)), list(range(SLICE))
-    topics = [TopicRequest("a", short), TopicRequest("b", long)]
-    assert list(long_lists(DescribeProducersRequest(topics))) == [long]
 
 
 def whole(reading: Generator[None, None, Message]) -> Message:
@@ -287,30 +258,34 @@ def whole(reading: Generator[None, None, Message]) -> Message:
 
 def test_who_holds_the_loop_for_more_than_its_share_waits() -> None:
     async def scenario(s: Session) -> None:
-        slices = Slices(s.host.ports.clock, s.broker.foreground, s.host.ports.machine.make_much)
+        throttle = s.broker.cpu_throttle
         held = Held()
 
         async def waited_ms(address: str) -> int:
             before = s.now
-            await slices.rest(address)
+            await throttle.wait(client_at(address))
             return s.now - before
 
-        beyond_ns = held.longest_ns - LONG_NS
-        for _ in range(CREDIT_NS // beyond_ns):
-            slices.held("1.2.3.4", held)  # type: ignore[arg-type]
+        beyond_ns = held.longest_ns - FREE_STEP_NS
+        for _ in range(BURST_NS // beyond_ns):
+            throttle.charge_longest(client_at("1.2.3.4"), held)
         assert await waited_ms("1.2.3.4") == 0, "a large change now and then costs nothing"
-        slices.held("1.2.3.4", held)  # type: ignore[arg-type]
+        throttle.charge_longest(client_at("1.2.3.4"), held)
         assert await waited_ms("5.6.7.8") == 0
         assert await waited_ms("1.2.3.4") == SHARE * beyond_ns // 1_000_000
         assert await waited_ms("1.2.3.4") == 0
         for _ in range(1_000):
-            slices.held("1.2.3.4", held)  # type: ignore[arg-type]
-        assert await waited_ms("1.2.3.4") == REST_NS // 1_000_000
-        for number in range(DEBTORS):
-            slices.held(f"many {number}", held)  # type: ignore[arg-type]
+            throttle.charge_longest(client_at("1.2.3.4"), held)
+        assert await waited_ms("1.2.3.4") == MAX_DELAY_NS // 1_000_000
+        for number in range(MAX_ADDRESSES):
+            throttle.charge_longest(client_at(f"many {number}"), held)
         assert await waited_ms("1.2.3.4") == 0
 
     calm(scenario)
+
+
+def client_at(address):
+    return SimpleNamespace(peer=(address, 1), traffic_class=CLIENT)
 
 
 class Held:

@@ -27,7 +27,7 @@ from barnabas.wire.messages.offset_commit_request import (
 from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestTopic
 from tests.sim.node_host import PORT, connect
 from tests.unit.server.calm import Session, calm
-from tests.unit.server.test_large_answers import leave_answers_unread
+from tests.unit.server.test_response_limiter import leave_answers_unread
 
 MANY = SMALL_ELEMENTS + 100
 

@@ -11,13 +11,13 @@ from barnabas.server.handlers.describe_configs import FEW
 from barnabas.server.requests.limits import RECOUNT_MS, UNSENT_BYTES, UNSENT_NOTED_BYTES
 from barnabas.server.requests.request import Request
 from barnabas.server.requests.response_limiter import (
-    GATE_OF,
     KEPT_MS,
+    LIMITER_OF,
     Body,
     Common,
     ResponseLimiter,
 )
-from barnabas.wire.apis import API
+from barnabas.wire.apis import API, keys
 from barnabas.wire.message import Message
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
@@ -34,7 +34,7 @@ from barnabas.wire.messages.metadata_response import MetadataResponse
 from tests.sim.node_host import PORT, connect
 from tests.unit.server.calm import Session, calm
 from tests.unit.server.test_connection import METADATA, Server, frame
-from tests.unit.server.test_slices import MOST, Seen
+from tests.unit.server.test_time_slicing import MOST, Seen
 
 PARTITIONS = 2 * MOST
 CLIENTS = 5
@@ -158,7 +158,7 @@ def test_so_are_other_large_answers(question: Message, monkeypatch: pytest.Monke
 def leave_answers_unread(s: Session) -> None:
     """A client has an answer from each gate, and `UNSENT_BYTES` wait in all."""
     connection = Server().connection
-    for api_key in (0, *GATE_OF):
+    for api_key in (0, *keys(*LIMITER_OF)):
         request = Request(connection, bytearray(), api_key, 0, 1, 0)
         gate = s.broker.response_limiter(request)
         assert gate.claim(request)
