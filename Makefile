@@ -25,13 +25,16 @@ PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 NATIVELY = $(if $(COMPILED),PYTHONPATH=$(CURDIR)/$(NATIVE))
 PYTEST = $(NATIVELY) $(BIN)/python -m pytest
 
-.PHONY: help setup run test check format interop interop-setup bench soak demo dist lock clean
+.PHONY: help setup run cluster test check format interop interop-setup bench soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 run: $(VENV)/.run ## Start a node on localhost:9092 with its data in ./data (DATA=…, ARGS=…)
 	@$(NATIVELY) exec $(BIN)/barnabas start --data "$(DATA)" $(ARGS)
+
+cluster: $(VENV)/.run ## Start three nodes on this machine (ARGS=…)
+	@$(NATIVELY) exec $(BIN)/barnabas cluster up --nodes 3 $(ARGS)
 
 test: $(VENV)/.dev ## Run the tests (ARGS=… goes to pytest; BARNABAS_SEED=… repeats a run)
 	$(PYTEST) --numprocesses auto --dist worksteal --ignore tests/test_tidy.py $(ARGS)
@@ -54,17 +57,15 @@ interop: interop-setup ## Other languages' clients, Kafka's tools, a real Apache
 interop-setup: $(VENV)/.dev
 	@tests/interop/setup.sh
 
-bench: interop-setup ## Speed and size beside a real Apache Kafka, and what a node bears: benchmarks/*.md
+bench: interop-setup ## The headline figures beside Apache Kafka: benchmarks/RESULTS.md (ARGS=--all: every row)
 	@$(BIN)/python -m compileall -q src
 	$(NATIVELY) $(BIN)/python -m benchmarks $(ARGS)
-	$(if $(ARGS),,missed=0; for program in processing bounds; do \
-	  $(NATIVELY) $(BIN)/python -m benchmarks.$$program || missed=1; done; exit $$missed)
 
 soak: interop-setup ## The long runs: seeds, crash images, swaps (PART=sim: one folder; MINUTES=240)
 	$(PYTEST) -m soak --minutes $(MINUTES) --timeout 3600 --durations 20 tests/$(PART) $(ARGS)
 
 demo: interop-setup ## 336,776 flights through the node, a kill -9 in the middle (examples/flights)
-	$(BIN)/python -m examples.flights $(ARGS)
+	$(NATIVELY) $(BIN)/python -m examples.flights $(ARGS)
 
 dist: $(VENV)/.dev ## Build the source archive and the wheels into dist/ (COMPILED=1: one for this machine, too)
 	$(BIN)/python -m build --no-isolation --outdir dist .
@@ -110,7 +111,7 @@ $(VENV)/.dev: requirements/dev.txt $(VENV)/.run
 	@touch $@
 
 ifneq ($(COMPILED),)
-run test interop bench soak dist: $(NATIVE)/.built
+run cluster demo test interop bench soak dist: $(NATIVE)/.built
 endif
 
 # By way of the source archive: the compiler writes beside the sources that it is given.

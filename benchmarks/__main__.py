@@ -1,8 +1,8 @@
 """`make bench`: a node of ours and a node of Apache Kafka in one run, in alternating rounds.
 
-Both nodes run all the time; in each round one of them, then the other, does the row's work on a new
-topic; the order changes from round to round. One round to warm up is not counted. The table has the
-medians. About half an hour, and then some minutes for clients for Python (`--clients`: these alone).
+Both nodes run all the time. In each round one of them, then the other, does the row's work on a new
+topic, after one round to warm up. Without options it measures the headline rows and writes their
+medians to RESULTS.md. A missed target is shown in the table and does not fail the command.
 """
 
 from __future__ import annotations
@@ -20,7 +20,15 @@ from benchmarks import first_events, loaders
 from benchmarks.clients import measure, page
 from benchmarks.groups import load_offsets
 from benchmarks.report import Line, write_report
-from benchmarks.rows import SMALL, Figure, Row, coordinator_rows, event_rows, produce_events
+from benchmarks.rows import (
+    HEADLINE,
+    SMALL,
+    Figure,
+    Row,
+    coordinator_rows,
+    event_rows,
+    produce_events,
+)
 from benchmarks.targets import PAGE_CACHE, Target, make_node, open_node
 from tests.interop.kafka import ToolError, answers
 
@@ -61,7 +69,8 @@ def say(text: str) -> None:
 def arguments() -> argparse.Namespace:
     """What the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5, help="rounds per row (default 5)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per row (default 3)")
+    parser.add_argument("--all", action="store_true", help="every row, with floors; no report")
     parser.add_argument("--scale", type=float, default=1.0, help="stretch the work of each row")
     parser.add_argument("--only", default="", help="only rows whose name has this text; no report")
     parser.add_argument("--without-kafka", action="store_true", help="ours alone; no report")
@@ -166,11 +175,18 @@ def full_validation(folder: Path, scale: float, rounds: int) -> Line:
     return Line(VALIDATED, PAGE_CACHE, None, statistics.median(values), None)
 
 
+def wanted(row: Row, options: argparse.Namespace) -> bool:
+    """Whether the command line asks for a row."""
+    if options.only or options.all:
+        return options.only in row.name
+    return row.name.partition(": ")[2] in HEADLINE
+
+
 def measure_all(options: argparse.Namespace, folder: Path) -> list[Line]:
     """Every row, then starts, memory and full validation."""
     kinds = [OURS] if options.without_kafka else [THEIRS, OURS]
     parts = {
-        figure: [row for row in made(options.scale) if options.only in row.name]
+        figure: [row for row in made(options.scale) if wanted(row, options)]
         for figure, made in ((LOADED, event_rows), (COORDINATED, coordinator_rows))
     }
     lines: list[Line] = []
@@ -178,7 +194,9 @@ def measure_all(options: argparse.Namespace, folder: Path) -> list[Line]:
         nodes = {kind: stack.enter_context(running(kind, folder, PROMPT)) for kind in kinds}
         floors = {
             kind: stack.enter_context(running(kind, folder))
-            for kind in sorted({row.floor for row in chain(*parts.values()) if row.floor})
+            for kind in sorted(
+                {row.floor for row in chain(*parts.values()) if row.floor and options.all}
+            )
         }
         for target in nodes.values():
             assert answers(target.node.port)
@@ -189,16 +207,17 @@ def measure_all(options: argparse.Namespace, folder: Path) -> list[Line]:
                 say(row.name)
                 beside = {kind: floor for kind, floor in floors.items() if kind == row.floor}
                 lines += lines_of(row, measure_row(row, {**nodes, **beside}, options.rounds))
-            if chosen:
+            if chosen and (options.all or figure is LOADED):
                 lines.append(memory(figure, nodes))
-    if options.only in "offsets":
+    if options.all or options.only == "offsets":
         say("many offsets")
         lines += offsets(kinds, folder, options.scale)
     if not options.only:
-        say("validation=full, starts")
-        lines.append(full_validation(folder, options.scale, options.rounds))
+        say("starts")
         lines.append(start_times(kinds, folder))
-        say("first events")
+    if options.all:
+        say("validation=full, first events")
+        lines.append(full_validation(folder, options.scale, options.rounds))
         lines += first_events.measure(folder)
     return lines
 
@@ -224,9 +243,8 @@ def main() -> None:
         lines = measure_all(options, Path(folder))
     for line in lines:
         print(f"{line.mode:>10}  {line.figure.title:<68} {line.summary()}")
-    if not (options.only or options.without_kafka):
+    if not (options.only or options.all or options.without_kafka):
         write_report(lines, options.rounds)
-        compare_clients(options)
 
 
 if __name__ == "__main__":

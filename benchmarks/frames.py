@@ -28,6 +28,9 @@ from barnabas.wire.messages.produce_response import (
 
 PRODUCE_VERSION = 13
 FETCH_VERSION = 17
+#: What older clients speak: topic names, no tagged fields.
+OLD_PRODUCE_VERSION = 7
+OLD_FETCH_VERSION = 4
 CLIENT_ID = "bench"
 TIMESTAMP = 1_700_000_000_000
 SIZE_BYTES = 4
@@ -54,18 +57,24 @@ def event_batch(events: int, size: int) -> bytes:
     return bytes(build_batch([(None, value, TIMESTAMP, ())] * events))
 
 
-def produce_frame(topic: Topic, partition: int, events: int, size: int) -> bytes:
+def produce_frame(
+    topic: Topic, partition: int, events: int, size: int, version: int = PRODUCE_VERSION
+) -> bytes:
     """A Produce request (acks=all) with one `event_batch` for one partition."""
-    return produce_request(topic, partition, event_batch(events, size))
+    return produce_request(topic, partition, event_batch(events, size), version)
 
 
-def produce_request(topic: Topic, partition: int, batch: bytes) -> bytes:
+def produce_request(
+    topic: Topic, partition: int, batch: bytes, version: int = PRODUCE_VERSION
+) -> bytes:
     """A Produce request (acks=all) with one batch."""
     data = TopicProduceData(
-        topic_id=topic.id, partition_data=[PartitionProduceData(index=partition, records=batch)]
+        name=topic.name,
+        topic_id=topic.id,
+        partition_data=[PartitionProduceData(index=partition, records=batch)],
     )
     request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[data])
-    return bytes(request_frame(request, PRODUCE_VERSION, 1, CLIENT_ID))
+    return bytes(request_frame(request, version, 1, CLIENT_ID))
 
 
 def keyed_frames(topic: Topic, count: int, keys: int, size: int) -> list[bytes]:
@@ -83,7 +92,7 @@ def keyed_frames(topic: Topic, count: int, keys: int, size: int) -> list[bytes]:
     return frames
 
 
-def fetch_frame(topic: Topic, offset: int = 0) -> bytes:
+def fetch_frame(topic: Topic, offset: int = 0, version: int = FETCH_VERSION) -> bytes:
     """A Fetch request without a session for partition 0, that waits up to five seconds."""
     partition = FetchPartition(
         partition=0, fetch_offset=offset, partition_max_bytes=PARTITION_FETCH_BYTES
@@ -92,19 +101,23 @@ def fetch_frame(topic: Topic, offset: int = 0) -> bytes:
         max_wait_ms=5_000,
         min_bytes=1,
         max_bytes=FETCH_BYTES,
-        topics=[FetchTopic(topic_id=topic.id, partitions=[partition])],
+        topics=[FetchTopic(topic=topic.name, topic_id=topic.id, partitions=[partition])],
     )
-    return bytes(request_frame(request, FETCH_VERSION, 1, CLIENT_ID))
+    return bytes(request_frame(request, version, 1, CLIENT_ID))
 
 
-def produce_response(topic_id: bytes, error_code: int = 0) -> bytes:
+def produce_response(
+    topic_id: bytes, error_code: int = 0, name: str = "", version: int = PRODUCE_VERSION
+) -> bytes:
     """The answer to `produce_frame`, as every node gives it."""
     partition = PartitionProduceResponse(error_code=error_code, base_offset=1, log_start_offset=0)
-    topic = TopicProduceResponse(topic_id=topic_id, partition_responses=[partition])
-    return bytes(response_frame(ProduceResponse(responses=[topic]), PRODUCE_VERSION, 1))
+    topic = TopicProduceResponse(name=name, topic_id=topic_id, partition_responses=[partition])
+    return bytes(response_frame(ProduceResponse(responses=[topic]), version, 1))
 
 
-def fetch_response(topic_id: bytes, records: bytes) -> bytes:
+def fetch_response(
+    topic_id: bytes, records: bytes, name: str = "", version: int = FETCH_VERSION
+) -> bytes:
     """The answer to `fetch_frame`, as every node gives it."""
     partition = PartitionData(
         high_watermark=1,
@@ -113,8 +126,8 @@ def fetch_response(topic_id: bytes, records: bytes) -> bytes:
         aborted_transactions=None,
         records=records,
     )
-    topic = FetchableTopicResponse(topic_id=topic_id, partitions=[partition])
-    return bytes(response_frame(FetchResponse(responses=[topic]), FETCH_VERSION, 1))
+    topic = FetchableTopicResponse(topic=name, topic_id=topic_id, partitions=[partition])
+    return bytes(response_frame(FetchResponse(responses=[topic]), version, 1))
 
 
 def first_difference(one: bytes, other: bytes) -> int:
@@ -123,24 +136,23 @@ def first_difference(one: bytes, other: bytes) -> int:
     return next(at for at, (a, b) in enumerate(pairs) if a != b)
 
 
-def error_at() -> int:
-    """Where the error code stands in a Produce response."""
+def error_at(name: str = "", version: int = PRODUCE_VERSION) -> int:
+    """Where the error code stands in a Produce response for a topic of this name."""
     return first_difference(
-        produce_response(SAMPLE_TOPIC), produce_response(SAMPLE_TOPIC, error_code=0x0101)
+        *(produce_response(SAMPLE_TOPIC, code, name, version) for code in (0, 0x0101))
     )
 
 
-def records_at() -> int:
-    """Where the records field stands in a Fetch response."""
-    return first_difference(
-        fetch_response(SAMPLE_TOPIC, b""), fetch_response(SAMPLE_TOPIC, bytes(60))
-    )
+def records_at(name: str = "", version: int = FETCH_VERSION) -> int:
+    """Where the records field stands in a Fetch response; negative if its length is an int32."""
+    at = first_difference(*(fetch_response(SAMPLE_TOPIC, bytes(n), name, version) for n in (0, 60)))
+    return at if version >= FetchResponse.FLEXIBLE else 3 - at
 
 
-def offset_at(topic: Topic) -> int:
+def offset_at(topic: Topic, version: int = FETCH_VERSION) -> int:
     """Where the fetch offset stands in a Fetch request."""
     everywhere = struct.unpack(">q", b"\1" * 8)[0]
-    return first_difference(fetch_frame(topic), fetch_frame(topic, everywhere))
+    return first_difference(*(fetch_frame(topic, offset, version) for offset in (0, everywhere)))
 
 
 def write_frames(path: Path, frames: list[bytes]) -> None:

@@ -69,10 +69,17 @@ def _wire(mode: str, node: Node, requests: list[bytes], *arguments: object) -> L
 
 
 def wire_produce(
-    node: Node, requests: list[bytes], connections: int, in_flight: int, count: int
+    node: Node,
+    requests: list[bytes],
+    connections: int,
+    in_flight: int,
+    count: int,
+    error_at: int | None = None,
 ) -> Load:
     """Send `count` Produce requests over `connections`, `in_flight` at a time on each."""
-    return _wire("produce", node, requests, connections, in_flight, count, frames.error_at())
+    return _wire(
+        "produce", node, requests, connections, in_flight, count, error_at or frames.error_at()
+    )
 
 
 def wire_requests(
@@ -95,10 +102,15 @@ def wire_consume(node: Node, topic: Topic, events: int) -> Load:
     return _wire("consume", node, [frames.fetch_frame(topic)], *places, events)
 
 
-def wire_latency(node: Node, topic: Topic, rounds: int) -> Load:
+def wire_latency(node: Node, topic: Topic, rounds: int, *, old: bool = False) -> Load:
     """Time from sending an event until a parked Fetch request is answered with it."""
-    requests = [frames.produce_frame(topic, 0, 1, 100), frames.fetch_frame(topic)]
-    places = (frames.offset_at(topic), frames.records_at())
+    produce = frames.OLD_PRODUCE_VERSION if old else frames.PRODUCE_VERSION
+    fetch = frames.OLD_FETCH_VERSION if old else frames.FETCH_VERSION
+    requests = [
+        frames.produce_frame(topic, 0, 1, 100, produce),
+        frames.fetch_frame(topic, 0, fetch),
+    ]
+    places = (frames.offset_at(topic, fetch), frames.records_at(topic.name, fetch))
     return _wire("latency", node, requests, *places, rounds)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import math
 import os
 import platform
@@ -54,7 +53,7 @@ class Line:
     def goal(self) -> str:
         """The goal as the table shows it."""
         if not self.figure.goal:
-            return "told"
+            return "no target"
         sign = "≤" if self.figure.smaller_is_better else "≥"
         unit = f" {self.figure.unit}" if self.absolute else "×"
         return f"{sign} {self.figure.goal:g}{unit}"
@@ -89,7 +88,7 @@ class Bound:
 
     def cells(self) -> list[str]:
         """Its row of the table."""
-        goal = f"≤ {self.figure.goal:g}" if self.figure.goal else "told"
+        goal = f"≤ {self.figure.goal:g}" if self.figure.goal else "no target"
         reached = {True: "yes", False: "no", None: ""}[self.reached]
         if self.why:
             reached += f" ({self.why})"
@@ -128,14 +127,13 @@ def machine() -> str:
 def table(lines: list[Line]) -> str:
     """The Markdown table."""
     rows = [
-        "| mode | measure | unit | Kafka 4.3.1 | Barnabas | ratio | goal | reached | floor |",
-        "|---|---|---|--:|--:|--:|---|---|--:|",
+        "| mode | measure | unit | Kafka 4.3.1 | Barnabas | ratio | target | reached |",
+        "|---|---|---|--:|--:|--:|---|---|",
     ]
     words = {True: "yes", False: "no", None: ""}
     rows += [
         f"| {line.mode} | {line.figure.title} | {line.figure.unit} | {number(line.kafka)} "
-        f"| {number(line.ours)} | {number(line.ratio)} | {line.goal()} | {words[line.reached]} "
-        f"| {number(line.floor) if line.floor is not None else ''} |"
+        f"| {number(line.ours)} | {number(line.ratio)} | {line.goal()} | {words[line.reached]} |"
         for line in lines
     ]
     return "\n".join(rows)
@@ -192,28 +190,17 @@ def measured() -> str:
 
 def write_report(lines: list[Line], rounds: int) -> None:
     """Write RESULTS.md and results.svg."""
-    today = datetime.datetime.now(datetime.UTC).date().isoformat()
     (HERE / "results.svg").write_text(plot(lines), encoding="utf-8")
     (HERE / "RESULTS.md").write_text(
-        f"""# Figures
+        f"""# Benchmarks
 
-`make bench` wrote this page on {today}: {measured()} beside a real Apache
-Kafka 4.3.1 with a heap of 1 GB, single nodes both, in one run on
-{machine()}; the clients ran on the same cores.
-Medians of {rounds} alternating rounds, each on a new topic. Events of 100 B unless said.
-[PROFILES.md](PROFILES.md) says where the time goes in rows of events that miss their goal.
+`make bench` measures this table: {measured()} and Apache Kafka 4.3.1 (1 GB heap) in one run, one node each.
+Machine: {machine()}. The clients run on the same cores.
+Figures are medians of {rounds} alternating rounds, each on a new topic. Events have 100 B unless stated.
+[README.md](README.md) describes the method and the other benchmarks.
 
-- Both nodes have their default settings, except that groups wait for nobody:
-  `group.initial.rebalance.delay.ms=0`, `group.consumer.assignment.interval.ms=0`. Both keep metrics
-  and charge each request to quotas that nobody reaches. Ours asks its authorizer about each, too,
-  which allows everything until ACLs are built; Kafka has none by default.
-- *page cache*: Kafka's default; ours with `barnabas.ack.mode=page-cache`.
-- *synced*: Kafka with `flush.messages=1`; ours with `barnabas.ack.mode=synced`, the default.
-- *floor*: a bare uvloop server that answers the same bytes without doing anything (when synced: it
-  appends and syncs each round of requests).
-- The wire loader sends requests that were encoded beforehand, so that the client costs next to
-  nothing; librdkafka is driven through its C API, with jemalloc: with glibc's allocator its two threads
-  wait for each other at every event, the longer the sooner the next answer comes.
+- *page cache* is Kafka's default, and ours with `barnabas.ack.mode=page-cache`.
+- *synced* is our default, and Kafka's with `flush.messages=1`.
 
 {table(lines)}
 
@@ -225,21 +212,18 @@ Medians of {rounds} alternating rounds, each on a new topic. Events of 100 B unl
 
 def write_bounds(sections: Mapping[str, list[Bound]]) -> None:
     """Write BOUNDS.md: a table for each section."""
-    today = datetime.datetime.now(datetime.UTC).date().isoformat()
     parts = [
-        f"""# What a node bears
+        f"""# Limits under load
 
-`make bench` wrote this page on {today}: {measured()}, a fresh node for each
-group of rows, on {machine()}; the clients ran on the same cores.
-`python -m benchmarks.bounds --kafka` measures a real Apache Kafka, too. One with a heap of 1 GB answers nobody
-any more under the 300 half frames (seen on 2026-12-24); ours takes a millisecond, as before.
-Attackers run at the lowest priority, since on another machine they would take no core from the node; the cold reader
-reads 2 of the 10 GB.
+`python -m benchmarks.bounds` measures these tables: {measured()}, a fresh node for each group of rows.
+Machine: {machine()}. The clients run on the same cores. `--kafka` measures Apache Kafka, too.
+Attackers run at the lowest priority, since from another machine they would take no core from the node.
+The cold reader reads 2 of the 10 GB.
 """
     ]
     for title, bounds in sections.items():
         rows = [
-            "| measure | unit | Kafka 4.3.1 | Barnabas | goal | reached |",
+            "| measure | unit | Kafka 4.3.1 | Barnabas | target | reached |",
             "|---|---|--:|--:|---|---|",
         ]
         rows += [f"| {' | '.join(bound.cells())} |" for bound in bounds]

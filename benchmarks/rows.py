@@ -23,6 +23,22 @@ FLOORS = {PAGE_CACHE: "floor", SYNCED: "synced floor"}
 RANDOM_FRAMES = 5_000
 
 
+#: The rows of the headline table, by their names behind the mode. The others run with `--all`.
+HEADLINE = {
+    "produce 100 B",
+    "produce 1 KB",
+    "produce 12",
+    "consume 100 B",
+    "consume 1 KB",
+    "single 1x5 on 1",
+    "single v7",
+    "single 20x5 on 1",
+    "produce to fetch",
+    "produce to fetch v4",
+    "transactions",
+}
+
+
 @dataclass(frozen=True)
 class Figure:
     """One line of the table."""
@@ -110,12 +126,12 @@ def spread(topic: Topic, seed: str) -> list[bytes]:
     return random.Random(seed).choices(each, k=RANDOM_FRAMES)
 
 
-def produce_to_fetch(rounds: int) -> Callable[[Target], tuple[float, ...]]:
+def produce_to_fetch(rounds: int, *, old: bool = False) -> Callable[[Target], tuple[float, ...]]:
     """From sending an event to its arrival at a fetch that waits; milliseconds, p50 and p99."""
 
     def measure(target: Target) -> tuple[float, ...]:
         topic = target.topic(1, PAGE_CACHE)
-        load = loaders.wire_latency(target.node, topic, rounds)
+        load = loaders.wire_latency(target.node, topic, rounds, old=old)
         target.drop(topic)
         return load.p50_us / 1000, load.p99_us / 1000
 
@@ -181,6 +197,30 @@ def single(mode: str, connections: int, partitions: int, goal: float, requests: 
         single_events(requests, connections, partitions, mode),
         FLOORS[mode],
     )
+
+
+def single_v7(mode: str, goal: float, requests: int) -> Row:
+    """Requests with one event each from an older client."""
+    version = frames.OLD_PRODUCE_VERSION
+
+    def measure(target: Target) -> tuple[float, ...]:
+        topic = target.topic(1, mode)
+        frame = frames.produce_frame(topic, 0, 1, SMALL, version)
+        load = loaders.wire_produce(
+            target.node, [frame], 1, 5, requests, frames.error_at(topic.name, version)
+        )
+        target.drop(topic)
+        return (load.rate,)
+
+    figure = Figure("single-event requests, 1 × 5 in flight, Produce v7", "requests/s", goal)
+    return Row(f"{mode}: single v7", (figure,), measure)
+
+
+def latency_v4(rounds: int) -> Row:
+    """From producer to a consumer that waits, both older clients."""
+    figure = Figure("produce v7 → long-polling fetch v4, p50", "ms", 1.0, smaller_is_better=True)
+    measure = produce_to_fetch(rounds, old=True)
+    return Row(f"{PAGE_CACHE}: produce to fetch v4", (figure,), lambda target: measure(target)[:1])
 
 
 def latency(rounds: int) -> Row:
@@ -290,13 +330,16 @@ def event_rows(scale: float) -> list[Row]:
         consume("100 B", SMALL, amount(4_000_000, scale)),
         consume("1 KB", LARGE, amount(500_000, scale)),
         single(PAGE_CACHE, 1, 1, 3.0, amount(60_000, scale)),
+        single_v7(PAGE_CACHE, 2.5, amount(60_000, scale)),
         single(PAGE_CACHE, 20, 1, 1.3, amount(150_000, scale)),
         single(SYNCED, 1, 1, 3.0, amount(8_000, scale)),
+        single_v7(SYNCED, 3.0, amount(8_000, scale)),
         single(SYNCED, 20, 1, 8.0, amount(12_000, scale)),
         single(SYNCED, 20, 12, 8.0, amount(12_000, scale)),
         # Each partition many times: else the making of its files would be what is measured.
         single(SYNCED, 20, 1_000, 8.0, amount(60_000, scale)),
         latency(amount(1_500, scale)),
+        latency_v4(amount(1_500, scale)),
         compaction(amount(10_000_000, scale)),
     ]
 

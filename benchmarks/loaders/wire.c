@@ -10,7 +10,7 @@
  * each response (when negative: from its end). With a RATE so many leave in a second, whether the
  * earlier ones are answered or not, over the connections in turn. `consume` sends the one Fetch request again and again with the next offset
  * (OFFSET_AT bytes into the request) and walks the batches (the records field, a compact length and
- * the bytes, starts RECORDS_AT bytes into the response). `latency` has a Fetch request parked on
+ * the bytes, starts RECORDS_AT bytes into the response; negative: its length is an int32). `latency` has a Fetch request parked on
  * one connection, sends a Produce request on another, and takes the time until the event arrives;
  * its file has the Produce request first, then the Fetch request. Events during which the whole machine
  * stood still are not counted (see `stops` below), but told as `stopped`.
@@ -346,7 +346,10 @@ static uint8_t *receive(int fd, size_t *size)
 static int64_t walk(const uint8_t *response, size_t size, size_t records_at, uint64_t *offset)
 {
     size_t at = records_at, length = 0;
-    for (int shift = 0; at < size; shift += 7) {
+    if ((ssize_t)records_at < 0) {
+        at = -records_at + 4;
+        if (at <= size) length = (uint32_t)(get32(response + at - 4) + 1);
+    } else for (int shift = 0; at < size; shift += 7) {
         length |= (size_t)(response[at] & 0x7f) << shift;
         if (!(response[at++] & 0x80)) break;
     }
