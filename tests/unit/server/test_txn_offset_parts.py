@@ -110,6 +110,7 @@ def test_what_comes_behind_the_marker_is_refused(monkeypatch: pytest.MonkeyPatch
             assert _append(s.broker, s.hosted(CONSUMER_OFFSETS, number), marker) is NONE
 
         monkeypatch.setattr(scheduler, "MAX_CHECKS", 1)
+        monkeypatch.setattr(scheduler, "MAX_DEFERRED", 1)
         monkeypatch.setattr(GroupShard, "commit_in_transaction", interrupted)
         codes = await commit(x, 3)
         assert codes[:AT_ONCE] == [NONE] * AT_ONCE
