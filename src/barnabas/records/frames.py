@@ -10,6 +10,8 @@ from struct import Struct
 from struct import error as StructError
 from typing import Final
 
+from xxhash import xxh32_intdigest
+
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.wire.primitives import Buffer
 
@@ -171,36 +173,5 @@ def with_lz4_header_checksum(data: bytes) -> bytes:
     if len(data) < _LZ4_HEADER.size + 1:
         raise CorruptRecord("lz4: cut off")
     end = _LZ4_HEADER.size + (8 if data[4] & _LZ4_CONTENT_SIZE else 0)
-    checksum = _xxh32_short(data[4:end]) >> 8 & 0xFF
+    checksum = xxh32_intdigest(data[4:end]) >> 8 & 0xFF
     return data[:end] + bytes((checksum,)) + data[end + 1 :]
-
-
-_PRIME_1, _PRIME_2, _PRIME_3, _PRIME_4, _PRIME_5 = (
-    2654435761,
-    2246822519,
-    3266489917,
-    668265263,
-    374761393,
-)
-_MASK: Final = 0xFFFFFFFF
-
-
-def _xxh32_short(data: bytes) -> int:
-    """xxHash32 (seed 0) of fewer than 16 bytes."""
-    value = _PRIME_5 + len(data)
-    whole = len(data) & ~3
-    for at in range(0, whole, 4):
-        value = value + _LE32.unpack_from(data, at)[0] * _PRIME_3 & _MASK
-        value = _rotate(value, 17) * _PRIME_4 & _MASK
-    for byte in data[whole:]:
-        value = value + byte * _PRIME_5 & _MASK
-        value = _rotate(value, 11) * _PRIME_1 & _MASK
-    value ^= value >> 15
-    value = value * _PRIME_2 & _MASK
-    value ^= value >> 13
-    value = value * _PRIME_3 & _MASK
-    return value ^ value >> 16
-
-
-def _rotate(value: int, bits: int) -> int:
-    return (value << bits | value >> (32 - bits)) & _MASK

@@ -2,54 +2,50 @@
 
 from __future__ import annotations
 
-import json
-from typing import Any, Generic, TypeVar, cast, overload
+from typing import Any, Generic, TypeVar, overload
 
 from barnabas.serialization.base import Context
-from barnabas.serialization.shapes import Shape, shape_of
+from barnabas.serialization.json_text import Loader, decimal, dumped, encode, loaded
+from barnabas.serialization.shapes import shape_of
 
 T = TypeVar("T")
 
 
 class Json(Generic[T]):
-    """Values as JSON: `Json()` for dicts, lists, texts, numbers; `Json(Order)` for a dataclass,
-    or a model of pydantic.
+    """Values as JSON: `Json()` for dicts, lists, strings and numbers; `Json(Order)` for a dataclass
+    or a pydantic model.
 
-    Raises what `json` and the class raise: `ValueError`, `TypeError`.
-    NaN and infinity are refused both ways: they are no JSON.
+    Without a class, a number with more digits than a float holds is read as a `Decimal`; with
+    `decimals=True` every number that has a fraction is. With a class, a value that would not be
+    read back equal is refused. NaN and infinity are refused both ways.
+
+    Raises `ValueError`, `TypeError`, `SerializationError`.
     """
 
     @overload
-    def __init__(self: Json[Any]) -> None: ...
+    def __init__(self: Json[Any], *, decimals: bool = False) -> None: ...
     @overload
     def __init__(self, kind: type[T]) -> None: ...
-    def __init__(self, kind: type[T] | None = None) -> None:
-        """Raises `TypeError` for another class."""
-        self._shape: Shape[T] | None = None if kind is None else shape_of(kind)
+    def __init__(self, kind: type[T] | None = None, *, decimals: bool = False) -> None:
+        """Raises `TypeError` for another class, or one with a field that cannot be read."""
+        self._shape = None if kind is None else shape_of(kind)
+        self._decimals = decimals
+        self._load = Loader(decimal).load if decimals else loaded
 
     def serialize(self, value: T, _context: Context, /) -> bytes:
         """See `Serializer`."""
-        plain = value if self._shape is None else self._shape.as_json(value)
-        return dumped(plain)
+        if self._shape is not None:
+            return self._shape.to_json(value)
+        try:
+            # Reading it back is cheaper than checking the types of the value in Python.
+            data = encode(value)
+            if self._load(data) == value:
+                return data
+        except (TypeError, ValueError, ArithmeticError, RecursionError):
+            pass
+        return dumped(value, decimals=self._decimals)
 
     def deserialize(self, data: bytes, _context: Context, /) -> T:
         """See `Deserializer`."""
-        plain = loaded(data)
-        return cast(T, plain) if self._shape is None else self._shape.from_json(plain)
-
-
-def dumped(plain: object) -> bytes:
-    """JSON's bytes. Raises `ValueError`, `TypeError`."""
-    return json.dumps(plain, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
-
-
-def loaded(data: bytes) -> object:
-    """What JSON says. Raises `ValueError`; nesting is bounded."""
-    try:
-        return json.loads(data, parse_constant=_refuse)
-    except RecursionError:
-        raise ValueError("the JSON is nested too deep") from None
-
-
-def _refuse(name: str) -> object:
-    raise ValueError(f"{name} is no JSON")
+        value: T = self._load(data) if self._shape is None else self._shape.from_json(data)
+        return value

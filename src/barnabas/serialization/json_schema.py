@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
-from typing import Any, Final, Generic, TypeVar, Unpack, cast, overload
+from decimal import Decimal
+from typing import Any, Final, Generic, NamedTuple, TypeVar, Unpack, cast, overload
 
 from barnabas.serialization.base import Context
-from barnabas.serialization.json_ import dumped, loaded
+from barnabas.serialization.json_text import Loader, decimal, dumped, loaded
 from barnabas.serialization.library import library
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.described import Described, content
+from barnabas.serialization.registry.described import Described
 from barnabas.serialization.registry.schemas import JSON, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
@@ -20,9 +22,32 @@ _jsonschema = library("jsonschema", "jsonschema")
 _referencing = library("referencing", "jsonschema")
 _draft7 = library("referencing.jsonschema", "jsonschema").DRAFT7
 MAX_SHOWN_CHARS: Final = 500
+_unresolvable = library("referencing.exceptions", "jsonschema").Unresolvable
 
 
-class JsonSchema(Described[Any], Generic[T]):
+class _Exact(Decimal):
+    """A number as the validator sees it. As floats, 19.99 is not a multiple of 0.01."""
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+def _exact(text: str) -> int | Decimal:
+    number = decimal(text)
+    whole = abs(number.adjusted()) < 100 and number == number.to_integral_value()
+    return int(number) if whole else _Exact(number)
+
+
+_for_validation: Final = Loader(_exact).load
+
+
+class _Parsed(NamedTuple):
+    validator: Any
+    fault: str | None
+    """Why the schema is not valid. Records of such a schema are read unchecked, and not written."""
+
+
+class JsonSchema(Described[_Parsed], Generic[T]):
     """Values as JSON in Confluent's wire format, checked against the schema when they are written and
     when they are read.
 
@@ -69,40 +94,58 @@ class JsonSchema(Described[Any], Generic[T]):
             schema = json.dumps(describe())
         own = None if schema is None else Schema(schema, JSON, tuple(references))
         title = "" if schema is None else _title(json.loads(schema))
-        super().__init__(registry, Writer(registry, own, title, **options))
+        super().__init__(registry, Writer(registry, own, title, **options), JSON)
 
     def serialize(self, value: T, context: Context, /) -> bytes:
         """See `Serializer`."""
-        head, validator = self._written_with(context)
-        plain = value if self._shape is None else self._shape.as_json(value)
-        _check(validator, plain)
-        return head + dumped(plain)
+        head, parsed = self._written_with(context)
+        if parsed.fault is not None:
+            raise ValueError(f"not a valid JSON Schema: {parsed.fault}")
+        content = dumped(value) if self._shape is None else self._shape.to_json(value)
+        _check(parsed.validator, content)
+        return head + content
 
-    def deserialize(self, data: bytes, _context: Context, /) -> T:
+    def deserialize(self, data: bytes, context: Context, /) -> T:
         """See `Deserializer`."""
-        validator = self._parsed.schema_of(data)
-        plain = loaded(content(data))
-        _check(validator, plain)
-        return cast(T, plain) if self._shape is None else self._shape.from_json(plain)
+        parsed, content = self._read_with(data, context)
+        if parsed.fault is None:
+            _check(parsed.validator, content)
+        return cast(T, loaded(content)) if self._shape is None else self._shape.from_json(content)
 
-    def _parse(self, schema: Schema) -> Any:
-        used = self._registry.referenced(schema)
-        known = _referencing.Registry().with_resources(
-            (name, _referencing.Resource.from_contents(json.loads(one.schema.text), _draft7))
-            for name, one in used.items()
-        )
-        content = json.loads(schema.text)
+    def _parse(self, schema: Schema) -> _Parsed:
+        used = {
+            re.sub(r"^(\.{0,2}/)+|#$", "", name): _referencing.Resource.from_contents(
+                _for_validation(one.schema.text.encode()), _draft7
+            )
+            for name, one in self._registry.referenced(schema).items()
+        }
+
+        def retrieve(uri: str) -> Any:
+            """A `$ref` arrives resolved against the `$id`s around it. Nothing is downloaded."""
+            names = [name for name in used if f"/{uri}".endswith(f"/{name}")]
+            names = names or [name for name in used if name.endswith(f"/{uri}")]
+            return used[max(names, key=len)]
+
+        content = _for_validation(schema.text.encode())
         kind = _jsonschema.validators.validator_for(content, _jsonschema.Draft7Validator)
-        kind.check_schema(content)
-        return kind(content, registry=known)
+        try:
+            kind.check_schema(content)
+        except _jsonschema.SchemaError as error:
+            return _Parsed(None, f"{error.json_path}: {error.message[:MAX_SHOWN_CHARS]}")
+        known = _referencing.Registry(retrieve=retrieve).with_resources(used.items()).crawl()
+        return _Parsed(kind(content, registry=known), None)
 
 
-def _check(validator: Any, plain: object) -> None:
+def _check(validator: Any, content: bytes) -> None:
     """Raises `ValueError` in one line: the library's own words repeat the schema and the value."""
     try:
-        validator.validate(plain)
+        validator.validate(_for_validation(content))
     except _jsonschema.ValidationError as error:
         raise ValueError(f"{error.json_path}: {error.message[:MAX_SHOWN_CHARS]}") from error
+    except _unresolvable as error:
+        raise ValueError(f"the schema's $ref {error.ref!r} is not among its references") from None
+    except (ArithmeticError, RecursionError):
+        raise ValueError("the value is too large or nested too deep to be validated") from None
 
 
 def _title(schema: Any) -> str:

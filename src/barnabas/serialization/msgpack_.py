@@ -29,10 +29,21 @@ class MsgPack(Generic[T]):
 
     def serialize(self, value: T, _context: Context, /) -> bytes:
         """See `Serializer`."""
-        plain = value if self._shape is None else self._shape.as_packed(value)
-        return cast(bytes, _msgpack.packb(plain))
+        if self._shape is None:
+            data = cast(bytes, _msgpack.packb(value))
+            try:
+                self._read(data)
+            except TypeError:
+                raise TypeError("a dict with tuples as keys could not be read back") from None
+        else:
+            data = cast(bytes, _msgpack.packb(self._shape.as_packed(value)))
+            self._shape.verify(value, self._read, data)
+        return data
 
     def deserialize(self, data: bytes, _context: Context, /) -> T:
         """See `Deserializer`."""
+        return self._read(data)
+
+    def _read(self, data: bytes) -> T:
         plain = _msgpack.unpackb(data, strict_map_key=False)
-        return cast(T, plain) if self._shape is None else self._shape.from_json(plain)
+        return cast(T, plain) if self._shape is None else self._shape.from_plain(plain)

@@ -99,13 +99,16 @@ class _Real:
     _form: Struct
 
     def serialize(self, value: float, _context: Context, /) -> bytes:
-        """Raises `SerializationError` for what is no number, or too large."""
+        """Raises `SerializationError` for what is no number, or an int that would be rounded."""
         if not isinstance(value, int | float) or isinstance(value, bool):
             raise SerializationError(f"{type(value).__name__} is no number")
         try:
-            return self._form.pack(value)
+            data = self._form.pack(value)
         except (StructError, OverflowError):
-            raise SerializationError(f"{value} does not fit into {type(self).__name__}") from None
+            data = b""
+        if not data or (isinstance(value, int) and self._form.unpack(data)[0] != value):
+            raise SerializationError(f"{value} does not fit into {type(self).__name__}")
+        return data
 
     def deserialize(self, data: bytes, _context: Context, /) -> float:
         """Raises `ValueError` for another number of bytes."""

@@ -10,13 +10,7 @@ from barnabas.serialization.library import library
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.schemas import PROTOBUF, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
-from barnabas.serialization.wire import (
-    HEADER_BYTES,
-    header,
-    message_indexes,
-    read_message_indexes,
-    schema_id_of,
-)
+from barnabas.serialization.wire import header, message_indexes, unframed
 
 M = TypeVar("M")
 _message = library("google.protobuf.message", "protobuf")
@@ -58,11 +52,9 @@ class Protobuf(Generic[M]):
         """See `base.Waits`."""
         return self._writer.waits(context)
 
-    def deserialize(self, data: bytes, _context: Context, /) -> M:
+    def deserialize(self, data: bytes, context: Context, /) -> M:
         """See `Deserializer`. Asks nobody."""
-        schema_id_of(data)
-        _, start = read_message_indexes(data, HEADER_BYTES)
-        return cast(M, self._kind.FromString(data[start:]))
+        return cast(M, self._kind.FromString(unframed(data, context, indexes=True)[1]))
 
     def _schema(self) -> Schema:
         return self._described(self._kind.DESCRIPTOR.file)

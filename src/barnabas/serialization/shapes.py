@@ -1,268 +1,246 @@
-"""Between objects and plain data: dicts, lists, texts, numbers.
+"""Converts dataclasses and pydantic models to the data of a format, and back.
 
-`shape_of(Order)` for a dataclass, or for a model of pydantic, which is not imported here.
+Every format reads back what it is about to write and passes the result to `Shape.verify`. A value
+that would come back different, or not at all, never reaches the log.
 """
 
 from __future__ import annotations
 
-import base64
-import dataclasses
 import datetime
 import decimal
 import enum
-import types
+import json
+import struct
 import typing
 import uuid
-from collections.abc import Callable
-from functools import cache
-from typing import Any, Final, Generic, Protocol, TypeVar, cast
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, Generic, TypeVar, cast
+
+import msgspec
 
 from barnabas.serialization.base import SerializationError
+from barnabas.serialization.json_text import dumped, encode, float_or_decimal, loaded_as_written
+from barnabas.serialization.readers import (
+    UNIONS,
+    Named,
+    Readers,
+    field_names,
+    is_model,
+    is_record,
+)
 
 T = TypeVar("T")
-
-
-class Shape(Protocol[T]):
-    """Turns objects into plain data and back. What does not fit raises, whatever the error."""
-
-    def as_json(self, value: T) -> object:
-        """What JSON can say: times, decimals, UUIDs as text, bytes in base64."""
-        ...
-
-    def as_packed(self, value: T) -> object:
-        """What MessagePack can say: as JSON, but for bytes."""
-        ...
-
-    def from_json(self, plain: object) -> T:
-        """The object of `as_json`, or of `as_packed`."""
-        ...
-
-    def as_native(self, value: T) -> object:
-        """Dicts and lists, with times, decimals, UUIDs and bytes as they are (Avro)."""
-        ...
-
-    def from_native(self, plain: object) -> T:
-        """The object of `as_native`."""
-        ...
+_TEXT_IN_JSON: Final = (
+    *(datetime.date, datetime.time, datetime.timedelta),
+    *(decimal.Decimal, uuid.UUID, bytes, bytearray),
+)
 
 
 def shape_of(kind: type[T]) -> Shape[T]:
-    """The shape of a dataclass, or of a model of pydantic 2. Raises `TypeError` for anything else."""
-    if dataclasses.is_dataclass(kind) and isinstance(kind, type):
-        return _Dataclass(kind)
-    if isinstance(kind, type) and hasattr(kind, "model_validate"):
-        return _Model(kind)
-    raise TypeError(f"{kind!r} is neither a dataclass nor a model of pydantic")
+    """The shape of a dataclass, a pydantic 2 model, or a union of them. Raises `TypeError`."""
+    members = typing.get_args(kind) if typing.get_origin(kind) in UNIONS else (kind,)
+    if not all(map(is_record, members)):
+        raise TypeError(f"{kind!r} is neither a dataclass nor a model of pydantic")
+    classes = tuple(typing.get_origin(member) or member for member in members)
+    return _ModelShape(kind, classes) if is_model(kind) else Shape(kind, classes)
 
 
-def right(value: T, kind: type[T]) -> T:
-    """Raises `SerializationError` for a value of another kind."""
-    if not isinstance(value, kind):
-        raise SerializationError(f"{type(value).__name__} is no {kind.__name__}")
-    return value
+class Shape(Generic[T]):
+    """The conversions of one class. They raise `ValueError`, `TypeError`, `SerializationError`."""
 
-
-class _Model(Generic[T]):
-    """A model of pydantic, by its own methods and under its aliases."""
-
-    def __init__(self, kind: type[T]) -> None:
+    def __init__(self, kind: type[T], classes: tuple[type, ...]) -> None:
         self._kind: Any = kind
-
-    def as_json(self, value: T) -> object:
-        return right(cast(Any, value), self._kind).model_dump(mode="json", by_alias=True)
-
-    def as_packed(self, value: T) -> object:
-        return _plain(self.as_native(value), _packed)
-
-    def as_native(self, value: T) -> object:
-        return right(cast(Any, value), self._kind).model_dump(by_alias=True)
-
-    def from_json(self, plain: object) -> T:
-        return cast(T, self._kind.model_validate(plain))
-
-    def from_native(self, plain: object) -> T:
-        return cast(T, self._kind.model_validate(plain))
-
-
-class _Dataclass(Generic[T]):
-    """A dataclass, with fields of the types that `_reader` knows. No library."""
-
-    def __init__(self, kind: type[T]) -> None:
-        self._kind = kind
-        self._json = reader(cast(Any, kind), True)
-        self._native = reader(cast(Any, kind), False)
+        self._classes = classes
+        self._name = " | ".join(each.__name__ for each in classes)
+        readers = Readers(native=False)
+        self.from_plain: Callable[[Any], T] = readers.reader(kind)
+        """From the data of JSON or MessagePack."""
+        self.from_native: Callable[[Any], T] = Readers(native=True).reader(kind)
+        """From the data of Avro."""
+        self._decode: Callable[[bytes], T] | None = None
+        if readers.plain_classes:
+            with suppress(TypeError, NameError):  # a type that msgspec does not have
+                self._decode = msgspec.json.Decoder(kind, float_hook=float_or_decimal).decode
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _Dataclass, (self._kind,)
+        return shape_of, (self._kind,)
 
-    def as_json(self, value: T) -> object:
-        return _plain(right(value, self._kind), _json_text)
+    def to_json(self, value: T) -> bytes:
+        """JSON that `from_json` reads back: times, decimals and UUIDs as text, bytes in base64."""
+        if self._decode is not None:
+            try:
+                data = encode(value)
+                if self._decode(data) == value:
+                    return data
+            except (TypeError, ValueError, ArithmeticError, RecursionError, msgspec.MsgspecError):
+                pass
+        data = dumped(self._as_json(self._instance(value)), decimals=True)
+        self.verify(value, self.from_json, data)
+        return data
+
+    def from_json(self, data: bytes) -> T:
+        """The object that JSON text describes."""
+        if self._decode is not None:
+            try:
+                return self._decode(data)
+            except (msgspec.DecodeError, RecursionError):
+                pass  # the readers accept more spellings, and name the field that is wrong
+        return self.from_plain(loaded_as_written(data))
 
     def as_packed(self, value: T) -> object:
-        return _plain(right(value, self._kind), _packed)
+        """Data for MessagePack: as for JSON, but bytes stay bytes."""
+        return _plain(self._instance(value), _packed_scalar)
 
     def as_native(self, value: T) -> object:
-        return _plain(right(value, self._kind), lambda leaf: leaf)
+        """Data for Avro: `Named` records, with times, decimals, UUIDs and bytes as they are."""
+        return _plain(self._instance(value), _native_scalar)
 
-    def from_json(self, plain: object) -> T:
-        return cast(T, self._json(plain))
+    def verify(
+        self, value: T, read: Callable[[bytes], T], data: bytes, *, floats32: bool = False
+    ) -> None:
+        """Raises `SerializationError` unless `read(data)` gives `value` back.
 
-    def from_native(self, plain: object) -> T:
-        return cast(T, self._native(plain))
+        `floats32`: the schema declares single precision somewhere.
+        """
+        try:
+            back = read(data)
+        except (ValueError, TypeError) as error:
+            raise SerializationError(f"{self._name} could not be read back: {error}") from error
+        if back != value and (found := _difference(value, back, self._name, floats32)):
+            raise SerializationError(found)
 
+    def _as_json(self, value: T) -> object:
+        return _plain(value, _json_scalar)
 
-def _plain(value: Any, leaf: Callable[[Any], object]) -> object:
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {
-            field.name: _plain(getattr(value, field.name), leaf)
-            for field in dataclasses.fields(value)
-        }
-    if isinstance(value, dict):
-        return {_plain(key, leaf): _plain(each, leaf) for key, each in value.items()}
-    if isinstance(value, list | tuple | set | frozenset):
-        return [_plain(each, leaf) for each in value]
-    if isinstance(value, enum.Enum):
-        return _plain(value.value, leaf)
-    return leaf(value)
-
-
-def _json_text(value: Any) -> object:
-    if value is None or isinstance(value, str | bool | int | float):
+    def _instance(self, value: T) -> T:
+        if not isinstance(value, self._classes):
+            raise SerializationError(f"{type(value).__name__} is no {self._name}")
         return value
-    if isinstance(value, datetime.date | datetime.time):
-        return value.isoformat()
-    if isinstance(value, bytes | bytearray):
-        return base64.b64encode(value).decode("ascii")
-    if isinstance(value, decimal.Decimal | uuid.UUID):
-        return str(value)
+
+
+class _ModelShape(Shape[T]):
+    """A pydantic model, which has its own JSON rules (strict fields, bytes, aliases)."""
+
+    def __init__(self, kind: type[T], classes: tuple[type, ...]) -> None:
+        super().__init__(kind, classes)
+        self._kind.model_rebuild()
+        schema = repr(self._kind.__pydantic_core_schema__)
+        self._has_digits = "'type': 'decimal'" in schema or "'type': 'any'" in schema
+
+    def from_json(self, data: bytes) -> T:
+        """See `Shape`."""
+        if self._has_digits or b"NaN" in data or b"Infinity" in data or data[:1] != b"{":
+            plain = loaded_as_written(data)
+            if self._has_digits and _loses_digits(plain):  # pydantic parses numbers as floats
+                return self.from_plain(plain)
+            data = dumped(plain)
+        return cast(T, self._kind.model_validate_json(data))
+
+    def _as_json(self, value: T) -> object:
+        return _model_dump(value, "json")
+
+
+def _loses_digits(plain: Any) -> bool:
+    if isinstance(plain, dict | list):
+        return any(map(_loses_digits, plain.values() if isinstance(plain, dict) else plain))
+    return isinstance(plain, float) and str(plain) != float.__repr__(plain)
+
+
+def _model_dump(value: Any, mode: str) -> Any:
+    return value.model_dump(mode=mode, by_alias=True, warnings=False)
+
+
+def _plain(value: Any, scalar: Callable[[Any], object], dump: Any = None) -> object:
+    """`value` as dicts, lists and scalars. `dump` is what pydantic made of it, inside a model."""
+    if dump is None and is_model(type(value)):
+        dump = _model_dump(value, "json" if scalar is _json_scalar else "python")
+    data = value if dump is None else dump
+    if is_record(type(value)):
+        fields = getattr(type(value), "model_fields", {})
+        if dump is None:
+            data = {name: getattr(value, name) for name in field_names(value)}
+        elif not isinstance(dump, dict) or getattr(value, "__pydantic_root_model__", False):
+            return _plain(dump, scalar)
+        names = {field.serialization_alias or name: name for name, field in fields.items()}
+        return Named(
+            type(value).__name__,
+            {
+                key: _child(getattr(value, names.get(key, key), None), each, dump, scalar)
+                for key, each in data.items()
+            },
+        )
+    if isinstance(data, Mapping):
+        source = value if isinstance(value, Mapping) else {}
+        return {
+            _key(key, scalar): _child(source.get(key), each, dump, scalar)
+            for key, each in data.items()
+        }
+    if isinstance(data, list | tuple | set | frozenset):
+        parallel = isinstance(value, list | tuple) and len(value) == len(data)
+        pairs = zip(value if parallel else data, data, strict=True)
+        return [_child(original, each, dump, scalar) for original, each in pairs]
+    return _plain(data.value, scalar) if isinstance(data, enum.Enum) else scalar(data)
+
+
+def _child(original: Any, each: Any, dump: Any, scalar: Callable[[Any], object]) -> object:
+    return _plain(each, scalar) if dump is None or each is None else _plain(original, scalar, each)
+
+
+def _key(key: Any, scalar: Callable[[Any], object]) -> object:
+    if scalar is not _native_scalar:
+        return _plain(key, scalar)
+    made = _plain(key, _json_scalar)
+    return made if isinstance(made, str) else json.dumps(made)
+
+
+def _json_scalar(value: Any) -> object:
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if isinstance(value, _TEXT_IN_JSON):
+        return msgspec.to_builtins(value)
     raise SerializationError(f"{type(value).__name__} has no form in JSON")
 
 
-def _packed(value: Any) -> object:
-    return bytes(value) if isinstance(value, bytes | bytearray) else _json_text(value)
+def _packed_scalar(value: Any) -> object:
+    value = _native_scalar(value)
+    return value if isinstance(value, bytes) else _json_scalar(value)
 
 
-def _bytes(plain: str | bytes) -> bytes:
-    return plain if isinstance(plain, bytes) else base64.b64decode(plain, validate=True)
+def _native_scalar(value: Any) -> object:
+    if type(value).__module__.startswith(("pydantic", "ipaddress", "pathlib")):
+        return str(value)  # types that only models have: URLs, addresses, paths
+    return bytes(value) if isinstance(value, bytearray) else value
 
 
-Reader = Callable[[Any], object]
-_FROM_TEXT: Final[dict[object, Callable[[Any], object]]] = {
-    datetime.datetime: datetime.datetime.fromisoformat,
-    datetime.date: datetime.date.fromisoformat,
-    datetime.time: datetime.time.fromisoformat,
-    decimal.Decimal: decimal.Decimal,
-    uuid.UUID: uuid.UUID,
-    bytes: _bytes,
-}
-_PLAIN: Final = (str, bool, int, type(None))
-
-
-@cache
-def reader(kind: Any, from_text: bool) -> Reader:
-    """What makes a value of `kind` of plain data. Raises `TypeError` for a type without a way, and
-    the reader raises `ValueError` for data that is not of the type."""
-    origin, inner = typing.get_origin(kind), typing.get_args(kind)
-    if kind is Any or kind is object:
-        return lambda plain: plain
-    if origin in (typing.Union, types.UnionType):
-        return _union(kind, [reader(each, from_text) for each in inner])
-    if origin is typing.Literal:
-        return lambda plain: _checked(plain in inner, plain, kind) or plain
-    if origin is typing.Annotated:
-        return reader(inner[0], from_text)
-    if origin in (list, set, frozenset) or (origin is tuple and inner[1:] == (...,)):
-        each = reader(inner[0], from_text)
-        return lambda plain: (
-            _checked(isinstance(plain, list | tuple), plain, kind) or origin(map(each, plain))
-        )
-    if origin is tuple:
-        return _tuple(kind, [reader(each, from_text) for each in inner])
-    if origin is dict:
-        keys, values = reader(inner[0], from_text), reader(inner[1], from_text)
-        return lambda plain: (
-            _checked(isinstance(plain, dict), plain, kind)
-            or {keys(key): values(value) for key, value in plain.items()}
-        )
-    if kind in _PLAIN or kind is None:
-        wanted = type(None) if kind is None else kind
-        return lambda plain: _checked(type(plain) is wanted, plain, wanted) or plain
-    if kind is float:
-        return lambda plain: _checked(type(plain) in (int, float), plain, float) or float(plain)
-    return _class(kind, from_text)
-
-
-def _class(kind: Any, from_text: bool) -> Reader:
-    if dataclasses.is_dataclass(kind):
-        return _fields(kind, from_text)
-    if isinstance(kind, type) and issubclass(kind, enum.Enum):
-        return kind
-    made = _FROM_TEXT.get(kind)
-    if made is not None and from_text:
-        said = (str, bytes) if kind is bytes else str
-        return lambda plain: _checked(isinstance(plain, said), plain, kind) or made(plain)
-    if made is not None or kind in (list, dict):
-        return lambda plain: _checked(isinstance(plain, kind), plain, kind) or plain
-    raise TypeError(
-        f"a field of type {kind!r} cannot be read back: use dataclasses, str, int, float, bool, "
-        "None, bytes, Decimal, datetime, date, time, UUID, enums, list, set, tuple, dict and unions "
-        "of these"
-    )
-
-
-def _fields(kind: Any, from_text: bool) -> Reader:
-    hints = typing.get_type_hints(kind, include_extras=True)
-    fields = [field for field in dataclasses.fields(kind) if field.init]
-    needed = {
-        field.name
-        for field in fields
-        if field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
-    }
-    readers: dict[str, Reader] = {}
-
-    def read(plain: Any) -> object:
-        _checked(isinstance(plain, dict), plain, kind)
-        if not readers:  # made at the first use: a class may have fields of its own type
-            readers.update({field.name: reader(hints[field.name], from_text) for field in fields})
-        missing = needed - plain.keys()
-        if missing:
-            raise ValueError(f"{kind.__name__} lacks {', '.join(sorted(missing))}")
-        given = {}
-        for name, each in readers.items():
-            if name in plain:
-                try:
-                    given[name] = each(plain[name])
-                except ValueError as error:
-                    raise ValueError(f"{kind.__name__}.{name}: {error}") from None
-        return kind(**given)  # fields that nobody knows are newer than this program
-
-    return read
-
-
-def _union(kind: Any, readers: list[Reader]) -> Reader:
-    def read(plain: Any) -> object:
-        for each in readers:
-            try:
-                return each(plain)
-            except (ValueError, TypeError, ArithmeticError):
-                continue
-        _checked(False, plain, kind)
+def _difference(sent: Any, back: Any, path: str, floats32: bool) -> str | None:
+    """Where and how `back` differs from `sent`, without showing the values; None if it does not."""
+    pairs: list[tuple[str, Any, Any]]
+    if is_record(type(sent)) and type(back) is type(sent):
+        pairs = [(f".{n}", getattr(sent, n), getattr(back, n, None)) for n in field_names(sent)]
+    elif isinstance(sent, Mapping) and isinstance(back, Mapping):
+        if sent.keys() != back.keys():
+            return f"the keys of {path} would be read back changed; declare their type"
+        pairs = [("[...]", each, back[key]) for key, each in sent.items()]
+    elif isinstance(sent, list | tuple) and type(back) is type(sent) and len(sent) == len(back):
+        pairs = [(f"[{at}]", each, back[at]) for at, each in enumerate(sent)]
+    elif _same(sent, back, floats32):
         return None
-
-    return read
-
-
-def _tuple(kind: Any, readers: list[Reader]) -> Reader:
-    def read(plain: Any) -> object:
-        fits = isinstance(plain, list | tuple) and len(plain) == len(readers)
-        _checked(fits, plain, kind)
-        return tuple(each(part) for each, part in zip(readers, plain, strict=True))
-
-    return read
+    elif type(sent) is type(back):
+        return f"{path} ({type(sent).__name__}) would be read back with another value"
+    else:
+        return f"{path} is {type(sent).__name__}, but would be read back as {type(back).__name__}"
+    found = (_difference(one, other, path + step, floats32) for step, one, other in pairs)
+    return next(filter(None, found), None)
 
 
-def _checked(fits: bool, plain: object, kind: Any) -> object:
-    if not fits:
-        name = getattr(kind, "__name__", None) or str(kind)
-        raise ValueError(f"{type(plain).__name__} {str(plain)[:60]!r} is no {name}")
-    return None
+def _same(sent: Any, back: Any, floats32: bool) -> bool:
+    if sent == back or (sent != sent and back != back):  # NaN
+        return True
+    if isinstance(sent, datetime.datetime) and isinstance(back, datetime.datetime):
+        # In the hour that a zone repeats, == is false for the same instant.
+        return bool(sent.tzinfo and back.tzinfo) and not sent - back
+    if floats32 and isinstance(sent, float) and isinstance(back, float):
+        with suppress(OverflowError):
+            return struct.pack("f", sent) == struct.pack("f", back)
+    return False

@@ -4,15 +4,23 @@
 
 Message indexes say which message of the .proto file it is: how many numbers, then the numbers, each
 a zig-zag varint; the most common path, [0], is one byte 0.
+
+Instead of `0 | schema id` there may be `1 | GUID: 16 bytes`. Either may stand, with the message
+indexes, in the record header `__key_schema_id` or `__value_schema_id` and not in the data.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final
+from uuid import UUID
+
+from barnabas.serialization.base import Context
 
 MAGIC: Final = 0
 HEADER_BYTES: Final = 5
+_GUID_MAGIC: Final = b"\x01"
+_GUID_END: Final = 17
 MAX_ID: Final = 0x7FFFFFFF
 MAX_NESTING: Final = 32
 """Messages within messages; nobody nests that deep, and hostile bytes may not claim more."""
@@ -37,11 +45,30 @@ def schema_id_of(data: bytes) -> int:
     return found
 
 
+def unframed(data: bytes, context: Context, *, indexes: bool = False) -> tuple[int | str, bytes]:
+    """The id or GUID of the schema, and the bytes of the format. Raises `ValueError`.
+
+    `indexes`: message indexes follow the id.
+    """
+    prefix = None
+    if context.headers:
+        prefix = dict(context.headers).get(f"__{context.part}_schema_id")
+    source = data if prefix is None else prefix
+    found: int | str
+    if source[:1] == _GUID_MAGIC and len(source) >= _GUID_END:
+        found, end = str(UUID(bytes=source[1:_GUID_END])), _GUID_END
+    else:
+        found, end = schema_id_of(source), HEADER_BYTES
+    if indexes:
+        _, end = read_message_indexes(source, end)
+    return found, data[end:] if prefix is None else data
+
+
 def message_indexes(path: Sequence[int]) -> bytes:
     """The path to a message in its file, from the outermost message to it."""
     if list(path) == [0]:
         return b"\x00"
-    return b"".join(_varint(number) for number in (len(path), *path))
+    return b"".join(varint(number) for number in (len(path), *path))
 
 
 def read_message_indexes(data: bytes, at: int) -> tuple[tuple[int, ...], int]:
@@ -60,7 +87,8 @@ def read_message_indexes(data: bytes, at: int) -> tuple[tuple[int, ...], int]:
     return tuple(path), at
 
 
-def _varint(number: int) -> bytes:
+def varint(number: int) -> bytes:
+    """A number that is not negative as a zig-zag varint."""
     rest = number << 1  # zig-zag of what is not negative
     made = bytearray()
     while rest > 0x7F:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import threading
+import traceback
 import uuid
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -15,6 +16,7 @@ from hypothesis import strategies as st
 
 from barnabas.serialization import (
     UUID,
+    Avro,
     Boolean,
     Context,
     Double,
@@ -165,3 +167,58 @@ def test_a_refusal_is_final(registry: tuple[str, Answers, list[str]]) -> None:
     with pytest.raises(RegistryError, match="incompatible"):
         RegistryClient(url).register("s", Schema("{}", "JSON"))
     assert len(asked) == 1
+
+
+STRING = b'{"schema":"\\"string\\""}'
+
+
+@pytest.mark.parametrize("body", [b"default backend - 404", b'{"error_code":404}'])
+def test_a_404_of_a_proxy_is_tried_again(registry, body):
+    url, answers, _ = registry
+    answers += [(404, body), (200, STRING)]
+    assert RegistryClient(url, retry_backoff_ms=0).schema(1).text == '"string"'
+
+
+def test_contexts_headers_and_soft_deleted_references(registry):
+    url, answers, asked = registry
+    refers = {"schema": '"E"', "references": [{"name": "E", "subject": "e", "version": 1}]}
+    used = {"schema": '{"type":"enum","name":"E","symbols":["A"]}', "id": 9, "version": 1}
+    answers += [(200, STRING), (200, json.dumps(refers).encode()), (200, json.dumps(used).encode())]
+    answers.append((200, STRING))
+    avro = Avro(RegistryClient(url))
+    assert avro.deserialize(header(1) + b"\x02a", HERE) == "a"
+    assert avro.deserialize(header(1) + b"\x00", Context("other", "key")) == "A"
+    in_header = Context("orders", "value", (("__value_schema_id", b"\x01" + SOME.bytes),))
+    assert avro.deserialize(b"\x02b", in_header) == "b"
+    assert asked == [
+        "GET /schemas/ids/1?subject=orders-value",
+        "GET /schemas/ids/1?subject=other-key",
+        "GET /subjects/e/versions/1?deleted=true",
+        f"GET /schemas/guids/{SOME}",
+    ]
+
+
+def test_a_schema_with_rules_is_refused(registry):
+    url, answers, _ = registry
+    rules = {"domainRules": [{"name": "pii", "type": "ENCRYPT", "mode": "WRITEREAD"}]}
+    told = {"schema": '"string"', "id": 1, "version": 1, "ruleSet": rules}
+    answers += [(200, json.dumps(told).encode())] * 5
+    for options in ({"use_latest_version": True}, {"auto_register_schemas": False}, {}):
+        with pytest.raises(RegistryError, match="ENCRYPT rule 'pii'"):
+            Avro(RegistryClient(url), '"string"', **options).serialize("a", HERE)
+    with pytest.raises(RegistryError, match="ENCRYPT rule 'pii'"):
+        Avro(RegistryClient(url)).deserialize(header(1) + b"\x02a", HERE)
+    lenient = Avro(RegistryClient(url, ignore_rules=["pii"]))
+    assert lenient.deserialize(header(1) + b"\x02a", HERE) == "a"
+
+
+def test_no_secret_appears_in_an_error(registry):
+    url, answers, _ = registry
+    secret = "hunter2"
+    for bad in ("ftp://u:%s@h", "http://u:%s/x@h", "http://u:%s,x@h", "u:%s@h", "http://u:%s#@h"):
+        with pytest.raises(ValueError, match="not the URL") as caught:
+            RegistryClient(bad % secret)
+        assert secret not in "".join(traceback.format_exception(caught.value))
+    answers.append((401, b"wrong password hunter2"))
+    with pytest.raises(RegistryError, match=r"wrong password \[hidden\]"):
+        RegistryClient(url, basic_auth="u:hunter2").subjects()

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Hashable, Sequence
-from typing import Final, TypeVar
+from collections.abc import Callable, Collection, Hashable, Sequence
+from dataclasses import replace
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
 from barnabas.host.background import Lock
@@ -14,6 +15,7 @@ from barnabas.serialization.registry.requests import (
     authorization,
     places,
     read_id,
+    read_rules,
     read_schema,
     read_version,
     schema_body,
@@ -45,7 +47,8 @@ class RegistryClient:
     `max_cached` of each kind; the latest version of a subject for `latest_ttl_ms` (None: for good).
     A try waits up to `timeout_ms` for a whole answer of at most `max_response_bytes`; all addresses
     are tried, and `retries` times more after pauses that double from `retry_backoff_ms` to
-    `retry_backoff_max_ms`. A user and a password may also stand in the URL.
+    `retry_backoff_max_ms`. A user and a password may also stand in the URL. Serializers refuse a
+    schema that has rules, such as field encryption, unless `ignore_rules` names them.
 
     It can be pickled, unless it has an `ssl_context`; a copy knows what this one was told.
 
@@ -67,6 +70,7 @@ class RegistryClient:
         max_response_bytes: int = 4 * 1024 * 1024,
         max_cached: int = 1_000,
         latest_ttl_ms: int | None = 300_000,
+        ignore_rules: Collection[str] = (),
     ) -> None:
         """Asks nothing yet. Raises `ValueError`."""
         if min(retries, retry_backoff_ms, retry_backoff_max_ms) < 0:
@@ -83,13 +87,14 @@ class RegistryClient:
             max_response_bytes=max_response_bytes,
             context=ssl_context,
         )
+        self._ignored_rules = {ignore_rules} if isinstance(ignore_rules, str) else set(ignore_rules)
         self._max_cached = max_cached
         self.latest_ttl_ms = latest_ttl_ms
         self._lock = Lock()
         """Held while something is asked, so that threads that miss the same ask once."""
-        self._schemas: dict[tuple[int, str], Schema] = {}
-        self._unknown: dict[tuple[int, str], tuple[int, SchemaNotFound]] = {}
-        self._ids: dict[tuple[str, Schema, bool], int] = {}
+        self._schemas: dict[tuple[int | str, str, str], Schema] = {}
+        self._unknown: dict[tuple[int | str, str, str], tuple[int, SchemaNotFound]] = {}
+        self._ids: dict[tuple[str, Schema, bool], Registered] = {}
         self._found: dict[tuple[str, Schema, bool], Registered] = {}
         self._versions: dict[tuple[str, int, str], Registered] = {}
         self._latest: dict[tuple[str, str], tuple[int, Registered]] = {}
@@ -105,32 +110,36 @@ class RegistryClient:
 
     def known_schema(self, schema_id: int, form: str = "") -> Schema | None:
         """The schema of an id, if it was asked for already."""
-        return self._schemas.get((schema_id, form))
+        return self._schemas.get((schema_id, form, ""))
 
-    def known_unknown(self, schema_id: int, form: str = "") -> SchemaNotFound | None:
+    def known_unknown(
+        self, schema_id: int | str, form: str = "", *, subject: str = ""
+    ) -> SchemaNotFound | None:
         """What the registry said a short while ago of an id that it does not know."""
-        at, error = self._unknown.get((schema_id, form), (0, None))
+        at, error = self._unknown.get((schema_id, form, subject), (0, None))
         return error if error is not None and monotonic_ms() - at < UNKNOWN_MS else None
 
-    # -- questions --
+    # -- requests --
 
-    def schema(self, schema_id: int, form: str = "") -> Schema:
-        """The schema of an id. `form="serialized"` asks for Protobuf's as a descriptor in base64."""
-        key = (schema_id, form)
+    def schema(self, schema_id: int | str, form: str = "", *, subject: str = "") -> Schema:
+        """The schema of an id, or of a GUID. `subject` selects the schema context of the id.
+
+        `form="serialized"` asks for Protobuf's as a descriptor in base64.
+        """
+        key = (schema_id, form, subject)
         known = self._schemas.get(key)
         if known is not None:
             return known
+        target = f"/schemas/ids/{schema_id}" + _query(format=form, subject=subject)
+        if isinstance(schema_id, str) and not schema_id.isdecimal():
+            target = f"/schemas/guids/{_quoted(schema_id)}" + _query(format=form)
         with self._lock:
-            error = self.known_unknown(schema_id, form)
+            error = self.known_unknown(schema_id, form, subject=subject)
             if error is not None:
-                raise error
+                raise error.with_traceback(None)
             try:
                 return self._remembered(
-                    self._schemas,
-                    key,
-                    lambda: self._rest.ask(
-                        "GET", f"/schemas/ids/{schema_id}" + _query(format=form), read_schema
-                    ),
+                    self._schemas, key, lambda: self._rest.ask("GET", target, self._read_schema)
                 )
             except SchemaNotFound as unknown:
                 self._keep(self._unknown, key, (monotonic_ms(), unknown))
@@ -138,12 +147,20 @@ class RegistryClient:
 
     def register(self, subject: str, schema: Schema, *, normalize: bool = False) -> int:
         """The id of `schema`, which becomes the subject's newest version if it is none yet."""
+        return self.registered(subject, schema, normalize=normalize).id
+
+    def registered(self, subject: str, schema: Schema, *, normalize: bool = False) -> Registered:
+        """As `register`, with the rules that the registry attached to the schema."""
         target = f"/subjects/{_quoted(subject)}/versions" + _normalize(normalize)
+
+        def read(told: Any) -> Registered:
+            return Registered(read_id(told), self._with_rules(schema, told), subject)
+
         with self._lock:
             return self._remembered(
                 self._ids,
                 (subject, schema, normalize),
-                lambda: self._rest.ask("POST", target, read_id, schema_body(schema)),
+                lambda: self._rest.ask("POST", target, read, schema_body(schema)),
             )
 
     def lookup(self, subject: str, schema: Schema, *, normalize: bool = False) -> Registered:
@@ -156,18 +173,20 @@ class RegistryClient:
                 lambda: self._rest.ask(
                     "POST",
                     target,
-                    lambda told: Registered(read_id(told), schema, subject, read_version(told)),
+                    lambda told: Registered(
+                        read_id(told), self._with_rules(schema, told), subject, read_version(told)
+                    ),
                     schema_body(schema),
                 ),
             )
 
     def version(self, subject: str, version: int, form: str = "") -> Registered:
-        """One version of a subject."""
+        """One version of a subject, also if it is soft-deleted: other schemas may refer to it."""
         with self._lock:
             return self._remembered(
                 self._versions,
                 (subject, version, form),
-                lambda: self._version(subject, str(version), form),
+                lambda: self._version(subject, str(version), form, deleted="true"),
             )
 
     def latest(self, subject: str, form: str = "") -> Registered:
@@ -213,12 +232,22 @@ class RegistryClient:
             self._gather(registered.schema.references, form, found, (*above, reference.name))
             found[reference.name] = registered
 
-    def _version(self, subject: str, version: str, form: str) -> Registered:
+    def _version(self, subject: str, version: str, form: str, deleted: str = "") -> Registered:
         return self._rest.ask(
             "GET",
-            f"/subjects/{_quoted(subject)}/versions/{version}" + _query(format=form),
-            lambda told: Registered(read_id(told), read_schema(told), subject, read_version(told)),
+            f"/subjects/{_quoted(subject)}/versions/{version}"
+            + _query(format=form, deleted=deleted),
+            lambda told: Registered(
+                read_id(told), self._read_schema(told), subject, read_version(told)
+            ),
         )
+
+    def _read_schema(self, told: Any) -> Schema:
+        return self._with_rules(read_schema(told), told)
+
+    def _with_rules(self, schema: Schema, told: Any) -> Schema:
+        rules = [rule for rule in read_rules(told) if rule.name not in self._ignored_rules]
+        return replace(schema, rules=tuple(rules))
 
     def _remembered(self, cache: dict[K, T], key: K, ask: Callable[[], T]) -> T:
         known = cache.get(key)

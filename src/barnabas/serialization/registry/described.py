@@ -2,66 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from barnabas.serialization.base import Context
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.schemas import Registered, Schema
+from barnabas.serialization.registry.schemas import Schema, SchemaNotFound
 from barnabas.serialization.registry.subjects import Writer
-from barnabas.serialization.wire import HEADER_BYTES, header, schema_id_of
+from barnabas.serialization.wire import header, unframed
 
 P = TypeVar("P")
 MAX_PARSED: Final = 1_000
 
 
-class Parsed(Generic[P]):
-    """Schemas by their id in the registry, ready for use. Any thread may use it. A copy that is
-    pickled is empty."""
+class _Cache(dict[tuple[int | str, str], P]):
+    """Parsed schemas by id and subject: each schema context counts its own ids. Pickles as empty."""
 
-    def __init__(self, registry: RegistryClient, parse: Callable[[Schema], P]) -> None:
-        """`parse` may ask the registry."""
-        self._registry = registry
-        self._parse = parse
-        self._found: dict[int, P] = {}
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        return _Cache, ()
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return Parsed, (self._registry, self._parse)
-
-    def waits(self, data: bytes) -> bool:
-        """Whether `schema_of` would ask the registry. What is no data of a registry asks nobody."""
-        try:
-            found = schema_id_of(data)
-        except ValueError:
-            return False
-        return found not in self._found and self._registry.known_unknown(found) is None
-
-    def schema_of(self, data: bytes) -> P:
-        """The schema that `data` was written with. Raises `ValueError`, `RegistryError`."""
-        found = schema_id_of(data)
-        known = self._found.get(found)
-        return known if known is not None else self._keep(found, self._registry.schema(found))
-
-    def schema(self, registered: Registered) -> P:
-        """The same of one that is to be written with."""
-        known = self._found.get(registered.id)
-        return known if known is not None else self._keep(registered.id, registered.schema)
-
-    def _keep(self, schema_id: int, schema: Schema) -> P:
-        made = self._parse(schema)
-        while len(self._found) >= MAX_PARSED:
-            self._found.pop(next(iter(self._found)), None)
-        self._found[schema_id] = made
-        return made
+    def keep(self, key: tuple[int | str, str], parsed: P) -> P:
+        """Remember a schema, and forget the oldest if there are too many."""
+        while len(self) >= MAX_PARSED:
+            self.pop(next(iter(self)), None)
+        self[key] = parsed
+        return parsed
 
 
 class Described(Generic[P]):
-    """A format whose bytes name a schema of the registry. Subclasses say `_parse`."""
+    """A format whose bytes name a schema of the registry. Any thread may use it."""
 
-    def __init__(self, registry: RegistryClient, writer: Writer) -> None:
+    def __init__(self, registry: RegistryClient, writer: Writer, kind: str) -> None:
         self._registry = registry
         self._writer = writer
-        self._parsed: Parsed[P] = Parsed(registry, self._parse)
+        self._kind = kind
+        self._for_reading: _Cache[P] = _Cache()
+        self._for_writing: _Cache[P] = _Cache()
 
     def _parse(self, schema: Schema) -> P:
         """A schema, ready for use. May ask the registry for those that it refers to."""
@@ -71,16 +46,46 @@ class Described(Generic[P]):
         """See `base.Waits`."""
         return self._writer.waits(context)
 
-    def deserialize_waits(self, data: bytes, _context: Context, /) -> bool:
-        """See `base.Waits`."""
-        return self._parsed.waits(data)
+    def deserialize_waits(self, data: bytes, context: Context, /) -> bool:
+        """See `base.Waits`. Data in another format needs no request."""
+        try:
+            found, _ = unframed(data, context)
+        except ValueError:
+            return False
+        subject = self._writer.subject(context)
+        if (found, subject) in self._for_reading:
+            return False
+        return not all(self._registry.known_unknown(found, subject=s) for s in (subject, ""))
 
     def _written_with(self, context: Context) -> tuple[bytes, P]:
         """The first bytes, and the schema that what follows has to have."""
         registered = self._writer.registered(context)
-        return header(registered.id), self._parsed.schema(registered)
+        key = (registered.id, registered.subject)
+        parsed = self._for_writing.get(key)
+        if parsed is None:
+            parsed = self._for_writing.keep(key, self._checked(registered.id, registered.schema))
+            if not registered.schema.rules:
+                self._for_reading.keep(key, parsed)
+        return header(registered.id), parsed
 
+    def _read_with(self, data: bytes, context: Context) -> tuple[P, bytes]:
+        """The schema that `data` was written with, and the bytes of the format.
 
-def content(data: bytes) -> bytes:
-    """What follows the header."""
-    return data[HEADER_BYTES:]
+        Raises `ValueError`, `RegistryError`.
+        """
+        found, content = unframed(data, context)
+        subject = self._writer.subject(context)
+        parsed = self._for_reading.get((found, subject))
+        if parsed is None:
+            try:
+                schema = self._registry.schema(found, subject=subject)
+            except SchemaNotFound:  # the record may be a copy from another topic
+                schema = self._registry.schema(found)
+            schema.refuse_rules("READ")
+            parsed = self._for_reading.keep((found, subject), self._checked(found, schema))
+        return parsed, content
+
+    def _checked(self, schema_id: int | str, schema: Schema) -> P:
+        if schema.kind != self._kind:
+            raise ValueError(f"schema {schema_id} is of type {schema.kind}, not {self._kind}")
+        return self._parse(schema)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import ssl
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
 
@@ -17,6 +19,7 @@ from barnabas.serialization.registry.schemas import (
     Reference,
     RegistryError,
     RegistryUnavailable,
+    Rule,
     Schema,
     SchemaNotFound,
 )
@@ -49,15 +52,23 @@ def places(url: str | Sequence[str]) -> tuple[Place, ...]:
 
 
 def _place(text: str) -> Place:
-    parts = urlsplit(text)
-    if parts.scheme not in ("http", "https") or not parts.hostname or parts.query or parts.fragment:
-        raise ValueError(f"{text!r} is no URL of a registry such as http://localhost:8081")
-    secure = parts.scheme == "https"
-    user = None
-    if parts.username is not None:
-        user = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
-    port = parts.port or (443 if secure else 80)
-    return Place(secure, parts.hostname, port, parts.path.rstrip("/"), user)
+    """Errors never show the URL: a malformed one may have a password anywhere."""
+    try:
+        parts = urlsplit(text)
+        secure = parts.scheme == "https"
+        port = parts.port or (443 if secure else 80)
+        stray = parts.query or parts.fragment or "@" in parts.path or " " in parts.path
+        if parts.scheme in ("http", "https") and parts.hostname and not stray:
+            user = None
+            if parts.username is not None:
+                user = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
+            return Place(secure, parts.hostname, port, parts.path.rstrip("/"), user)
+    except ValueError:
+        pass
+    raise ValueError(
+        "not the URL of a registry, such as http://localhost:8081; percent-encode any of , / ? # @ "
+        "in a password, or pass it as basic_auth"
+    )
 
 
 def authorization(basic_auth: str | None, bearer_token: str | None) -> str | None:
@@ -65,7 +76,10 @@ def authorization(basic_auth: str | None, bearer_token: str | None) -> str | Non
     if basic_auth is not None and bearer_token is not None:
         raise ValueError("give basic_auth or bearer_token, not both")
     if bearer_token is not None:
-        return f"Bearer {bearer_token}"
+        token = bearer_token.strip()  # read from a file, it ends with a line break
+        if not token.isascii() or not token.isprintable():
+            raise ValueError("bearer_token contains characters that an HTTP header cannot hold")
+        return f"Bearer {token}"
     if basic_auth is None:
         return None
     if ":" not in basic_auth:
@@ -117,7 +131,7 @@ class Rest:
                         max_bytes=self._max_response_bytes,
                         context=self._context,
                     )
-                    found = _understood(answer, f"{method} {target}", read)
+                    found = _understood(self._redacted(answer, place), f"{method} {target}", read)
                 except (HttpFailed, _NoAnswer) as error:
                     met = f"{place.host}:{place.port}: {error}"
                     continue
@@ -139,6 +153,20 @@ class Rest:
             place.secure, place.host, place.port, method, place.path + target, headers, data
         )
 
+    def _redacted(self, answer: HttpAnswer, place: Place) -> HttpAnswer:
+        """An error page without our credentials, which some proxies echo."""
+        authorized = self._authorized or authorization(place.user, None)
+        if authorized is None or answer.status < 300:
+            return answer
+        scheme, _, token = authorized.encode().partition(b" ")
+        secrets = [token]
+        if scheme == b"Basic":
+            secrets.append(base64.b64decode(token).partition(b":")[2])
+        body = answer.body
+        for secret in filter(None, secrets):
+            body = re.sub(rb"(?<!\w)%b(?!\w)" % re.escape(secret), b"[hidden]", body)
+        return replace(answer, body=body)
+
     def _pause(self, attempt: int) -> None:
         most = min(self._backoff_max_ms, self._backoff_ms << min(attempt, 20))
         if most:  # a fifth less for some, so that not all come back at once
@@ -154,6 +182,9 @@ def _understood(answer: HttpAnswer, what: str, read: Callable[[Any], T]) -> T:
         raise _NoAnswer(f"status {answer.status}: {_said(answer.body)[1]}")
     if not 200 <= answer.status < 300:
         code, message = _said(answer.body)
+        if answer.status == 404 and code // 100 != 404:
+            # The registry's own codes are 40401 and up. This is a proxy, or a wrong path.
+            raise _NoAnswer(f"status 404, not from a schema registry: {message}")
         kind = SchemaNotFound if answer.status == 404 else RegistryError
         raise kind(
             f"the schema registry refuses {what}: {message} (status {answer.status}, code {code})",
@@ -190,6 +221,20 @@ def read_schema(told: Any) -> Schema:
         _text(told.get("schemaType") or AVRO),
         _references(told.get("references") or []),
     )
+
+
+def read_rules(told: Any) -> list[Rule]:
+    """The rules in an answer that apply to reading or writing. Raises `TypeError`."""
+    try:
+        rule_set = told.get("ruleSet") or {}
+        return [
+            Rule(str(rule.get("name")), str(rule.get("type")), str(rule.get("mode") or "WRITEREAD"))
+            for phase in ("domainRules", "encodingRules")
+            for rule in rule_set.get(phase) or ()
+            if not rule.get("disabled")
+        ]
+    except AttributeError:
+        raise TypeError("the rule set is malformed") from None
 
 
 def read_version(told: Any) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 AVRO: Final = "AVRO"
@@ -18,6 +18,14 @@ class Reference(NamedTuple):
     version: int
 
 
+class Rule(NamedTuple):
+    """A rule of a data contract, such as ENCRYPT. `mode`: WRITE, READ or WRITEREAD."""
+
+    name: str
+    kind: str
+    mode: str
+
+
 @dataclass(frozen=True, slots=True)
 class Schema:
     """A schema as a registry keeps it. `kind`: AVRO, PROTOBUF or JSON."""
@@ -25,6 +33,17 @@ class Schema:
     text: str
     kind: str
     references: tuple[Reference, ...] = ()
+    rules: tuple[Rule, ...] = field(default=(), compare=False)
+
+    def refuse_rules(self, mode: str) -> None:
+        """Raises `RegistryError` if a rule applies in this mode, WRITE or READ: we execute none."""
+        for rule in self.rules:
+            if mode in rule.mode:
+                raise RegistryError(
+                    f"the schema has the {rule.kind} rule {rule.name!r}, and Barnabas does not "
+                    f"execute rules; to {mode.lower()} without it, use "
+                    f"RegistryClient(..., ignore_rules=[{rule.name!r}])"
+                )
 
 
 class Registered(NamedTuple):

@@ -78,7 +78,8 @@ class Writer:
         self._normalize = normalize_schemas
         self._found: dict[str, _Found] = {}
 
-    def _subject(self, context: Context) -> str:
+    def subject(self, context: Context) -> str:
+        """The subject of the keys or values of a topic."""
         strategy = self._strategy
         if isinstance(strategy, str):
             strategy = _STRATEGIES[strategy]
@@ -95,17 +96,18 @@ class Writer:
 
     def waits(self, context: Context) -> bool:
         """Whether `registered` would ask the registry."""
-        return self._known(self._subject(context)) is None
+        return self._known(self.subject(context)) is None
 
     def registered(self, context: Context) -> Registered:
         """The schema to write with, and its id. Blocks where it is not known yet. Raises
         `RegistryError`, `ValueError`."""
-        subject = self._subject(context)
+        subject = self.subject(context)
         known = self._known(subject)
         if known is not None:
             return known
         try:
             found = self._ask(subject)
+            found.schema.refuse_rules("WRITE")
         except RegistryUnavailable as error:
             if subject not in self._found:
                 raise
@@ -124,5 +126,4 @@ class Writer:
         schema = self._schema if isinstance(self._schema, Schema) else self._schema()
         if not self._register:
             return self._registry.lookup(subject, schema, normalize=self._normalize)
-        found = self._registry.register(subject, schema, normalize=self._normalize)
-        return Registered(found, schema, subject)
+        return self._registry.registered(subject, schema, normalize=self._normalize)

@@ -1,0 +1,141 @@
+"""JSON text to plain data and back, without losing a digit."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final
+
+import msgspec
+
+_EXACT_CHARS: Final = 16
+"""A double holds any number of 15 digits and a point."""
+encode: Final = msgspec.json.Encoder().encode
+
+
+class Number(float):
+    """A float that remembers its JSON text, so that a `Decimal` field gets every digit."""
+
+    __slots__ = ("text",)
+    text: str
+
+    def __new__(cls, text: str) -> Number:
+        """`text` is a JSON number."""
+        self = super().__new__(cls, text)
+        self.text = text
+        return self
+
+    def __str__(self) -> str:
+        return self.text
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Number, (self.text,)
+
+
+def decimal(text: str) -> Decimal:
+    """Raises `ValueError`, where `Decimal` raises an `ArithmeticError`."""
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        raise ValueError(f"{text[:60]!r} is not a decimal number") from None
+
+
+def float_or_decimal(text: str) -> float | Decimal:
+    """A float, unless that would lose digits."""
+    number = float(text)
+    if (len(text) <= _EXACT_CHARS and 1e-300 < abs(number) < 1e300) or repr(number) == text:
+        return number
+    exact = decimal(text)
+    # C and Java may print a double with 17 digits: 0.10000000000000001 is 0.1.
+    return number if exact in (Decimal(repr(number)), Decimal(f"{number:.17g}")) else exact
+
+
+class Loader:
+    """Parses JSON; `number` makes the value of a number that has a fraction or an exponent."""
+
+    def __init__(self, number: Callable[[str], object]) -> None:
+        self._number = number
+        self._decode = msgspec.json.Decoder(float_hook=number).decode
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Loader, (self._number,)
+
+    def load(self, data: bytes) -> Any:
+        """Raises `ValueError`."""
+        try:
+            try:
+                return self._decode(data)
+            except msgspec.DecodeError:
+                # The standard library also reads byte order marks, UTF-16 and lone surrogates.
+                return json.loads(data, parse_float=self._number, parse_constant=_refuse)
+        except RecursionError:
+            raise ValueError("the JSON is nested too deep") from None
+
+
+loaded: Final = Loader(float_or_decimal).load
+loaded_as_written: Final = Loader(Number).load
+
+
+def dumped(plain: object, *, decimals: bool = False) -> bytes:
+    """Compact UTF-8. Tuples become arrays and keys become strings, as with `json.dumps`.
+
+    Unless `decimals`, a `Decimal` that `loaded` would return as a float is refused.
+    Raises `ValueError`, `TypeError`.
+    """
+    try:
+        return encode(_checked(plain, decimals))
+    except RecursionError:
+        raise ValueError("the value is nested too deep, or contains itself") from None
+
+
+def _checked(value: Any, decimals: bool) -> object:
+    """`value` in exactly JSON's types. msgspec would write NaN as null, and a date as a string."""
+    if value is None or type(value) in (str, int, bool):
+        return value
+    if isinstance(value, dict):
+        made = {_key(key): _checked(each, decimals) for key, each in value.items()}
+        if len(made) != len(value):
+            raise ValueError("two keys of a dict are the same string in JSON")
+        return made
+    if isinstance(value, list | tuple):
+        return [_checked(each, decimals) for each in value]
+    if isinstance(value, Number):
+        return msgspec.Raw(value.text)
+    if isinstance(value, float):
+        return float(value) if math.isfinite(value) else _refuse(str(value))
+    if isinstance(value, Decimal):
+        return _decimal_number(value, decimals)
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int(value)
+    raise TypeError(
+        f"{type(value).__name__} is not JSON serializable; declare it as a field of a class, "
+        "and use Json(TheClass)"
+    )
+
+
+def _decimal_number(value: Decimal, decimals: bool) -> object:
+    if not value.is_finite():
+        _refuse(str(value))
+    text = str(value)
+    if not decimals and not isinstance(loaded(text.encode()), Decimal):
+        raise TypeError(
+            f"Decimal {text} would not be read back as a Decimal; declare it as a field of a "
+            "class, or use Json(decimals=True)"
+        )
+    return msgspec.Raw(text)
+
+
+def _key(key: object) -> str:
+    if isinstance(key, str):
+        return str.__str__(key)
+    if key is None or isinstance(key, int | float):
+        return json.dumps(key, allow_nan=False)
+    raise TypeError(f"a key of type {type(key).__name__} is not JSON serializable")
+
+
+def _refuse(name: str) -> object:
+    raise ValueError(f"{name} is not allowed in JSON")
