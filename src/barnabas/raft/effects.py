@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeAlias
 from barnabas.raft.election import ElectionState
 from barnabas.raft.events import Timer
 from barnabas.raft.types import NO_NODE, Endpoint, OffsetAndEpoch
+from barnabas.records.batch import BatchHeader
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 
@@ -69,9 +70,35 @@ class LeaderChanged(NamedTuple):
 
 
 class HighWatermark(NamedTuple):
-    """Everything below `offset` is committed."""
+    """Everything below `offset` is committed. `of_leader` is the leader's own high watermark on a
+    follower, which may be beyond the local log; -1 on the leader."""
 
     offset: int
+    of_leader: int = -1
+
+
+class Append(NamedTuple):
+    """Append the leader's batches, which continue the log."""
+
+    batches: list[tuple[bytes, BatchHeader]]
+
+
+class Truncate(NamedTuple):
+    """Cut the log at `offset`. Like `Persist`, it must be durable before anything behind it."""
+
+    offset: int
+
+
+class DownloadSnapshot(NamedTuple):
+    """Fetch this snapshot from the leader; report `SnapshotDownloaded` when it is complete."""
+
+    snapshot: OffsetAndEpoch
+
+
+class InstallSnapshot(NamedTuple):
+    """Replace the log by the downloaded snapshot. It must be durable before anything behind it."""
+
+    snapshot: OffsetAndEpoch
 
 
 class FetchVerdict(NamedTuple):
@@ -105,4 +132,8 @@ Effect: TypeAlias = (
     | LeaderChanged
     | HighWatermark
     | FetchVerdict
+    | Append
+    | Truncate
+    | DownloadSnapshot
+    | InstallSnapshot
 )

@@ -12,13 +12,23 @@ from barnabas.wire import uuids
 
 LATEST_DATA_VERSION = 1
 
+EMPTY = "empty"
+"""The node began with an empty disk: it is new, or it has lost its votes and its log."""
+DAMAGED = "damaged"
+"""The node has lost a part of its log."""
+
 
 class ElectionState(NamedTuple):
-    """What a node must not forget: its epoch, that epoch's leader, and whom it voted for."""
+    """What a node must not forget: its epoch, that epoch's leader, and whom it voted for.
+
+    `catching_up` is EMPTY or DAMAGED until the node has all that is committed. Apache Kafka does
+    not know that field and ignores it.
+    """
 
     epoch: int
     leader_id: int = NO_NODE
     voted: ReplicaKey | None = None
+    catching_up: str = ""
 
     def voted_for(self, key: ReplicaKey) -> bool:
         """Whether the vote is for `key`; a vote without directory (version 0) is for its id."""
@@ -52,6 +62,8 @@ def encode_election(
             "votedDirectoryId": uuids.to_text(directory),
             "data_version": 1,
         }
+    if state.catching_up:
+        data["catchingUp"] = state.catching_up
     return json.dumps(data, separators=(",", ":")).encode()
 
 
@@ -71,9 +83,18 @@ def decode_election(content: bytes) -> ElectionState:
             _integer(data["leaderEpoch"]),
             _integer(data["leaderId"]),
             None if voted_id == NO_NODE else voted,
+            str(data.get("catchingUp", "")),
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise QuorumError(f"quorum-state cannot be read: {error}") from error
+
+
+def static_voter_ids(content: bytes) -> list[int]:
+    """The static voters that a quorum-state of version 0 lists; none if it is any other."""
+    try:
+        return [_integer(voter["voterId"]) for voter in json.loads(content)["currentVoters"]]
+    except (ValueError, KeyError, TypeError):
+        return []
 
 
 def _integer(value: Any) -> int:

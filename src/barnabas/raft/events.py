@@ -6,11 +6,13 @@ from enum import Enum
 from typing import NamedTuple, TypeAlias
 
 from barnabas.raft.election import ElectionState
-from barnabas.raft.types import ReplicaKey
+from barnabas.raft.messages import LeaderView
+from barnabas.raft.types import OffsetAndEpoch, ReplicaKey, VoterSet
 from barnabas.wire.messages.begin_quorum_epoch_request import BeginQuorumEpochRequest
 from barnabas.wire.messages.begin_quorum_epoch_response import BeginQuorumEpochResponse
 from barnabas.wire.messages.end_quorum_epoch_request import EndQuorumEpochRequest
 from barnabas.wire.messages.end_quorum_epoch_response import EndQuorumEpochResponse
+from barnabas.wire.messages.fetch_response import PartitionData
 from barnabas.wire.messages.vote_request import VoteRequest
 from barnabas.wire.messages.vote_response import VoteResponse
 
@@ -21,7 +23,7 @@ class Timer(Enum):
     ELECTION = "election"
     """Unattached, Prospective, Candidate, Resigned: act when no leader shows up."""
     FETCH = "fetch"
-    """Follower that votes: the leader has not answered for controller.quorum.fetch.timeout.ms."""
+    """Follower: the leader has not answered for controller.quorum.fetch.timeout.ms."""
     CHECK_QUORUM = "check quorum"
     """Leader: no majority has fetched for 1.5 fetch timeouts."""
     BEGIN_EPOCH = "begin epoch"
@@ -104,7 +106,7 @@ class EndEpochAnswered(NamedTuple):
 
 
 class RequestFailed(NamedTuple):
-    """A request that was sent to a voter got no answer; come again after the retry backoff."""
+    """A voter did not answer, or refused a pre-vote; fed after the retry backoff, to ask again."""
 
     voter_id: int
 
@@ -128,7 +130,49 @@ class SnapshotFetched(NamedTuple):
 
 
 class ResignAsked(NamedTuple):
-    """This node shall not lead any more (shutdown, failed disk)."""
+    """This node shall not lead any more (shutdown, failed disk), now or later."""
+
+
+class FetchAnswered(NamedTuple):
+    """The answer to this node's Fetch, which it sent in `epoch` when its log ended at `log_end`.
+
+    `asked_leader`: it went to the known leader, not to some node that might know one.
+    """
+
+    epoch: int
+    log_end: OffsetAndEpoch
+    asked_leader: bool
+    leader: LeaderView
+    partition: PartitionData
+
+
+class SnapshotPartAnswered(NamedTuple):
+    """The leader of `epoch` answered a FetchSnapshot."""
+
+    epoch: int
+    leader: LeaderView
+    error: int
+
+
+class SnapshotDownloaded(NamedTuple):
+    """The snapshot is complete that the leader of `epoch` offered to a log ending at `log_end`."""
+
+    epoch: int
+    log_end: OffsetAndEpoch
+    snapshot: OffsetAndEpoch
+
+
+class LeaderRefused(NamedTuple):
+    """The address of the leader of `epoch` refused a connection: its process is probably gone."""
+
+    epoch: int
+
+
+class VotersChanged(NamedTuple):
+    """The log's newest voter set, committed or not, stands at `offset` now (KIP-853)."""
+
+    voters: VoterSet
+    offset: int
 
 
 Event: TypeAlias = (
@@ -146,4 +190,9 @@ Event: TypeAlias = (
     | FetchAsked
     | SnapshotFetched
     | ResignAsked
+    | FetchAnswered
+    | SnapshotPartAnswered
+    | SnapshotDownloaded
+    | LeaderRefused
+    | VotersChanged
 )

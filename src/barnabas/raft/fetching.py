@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from barnabas.raft.effects import FetchVerdict, HighWatermark
+from barnabas.raft.effects import FetchVerdict
 from barnabas.raft.events import FetchAsked, SnapshotFetched
 from barnabas.raft.roles import Leader
 from barnabas.raft.types import LogView, OffsetAndEpoch
@@ -45,10 +45,10 @@ def fetch_asked(node: QuorumNode, event: FetchAsked) -> None:
         moved = role.state.fetched(
             event.replica, event.fetch_offset, role.state.own_end_offset, event.now_ms
         )
-        if moved:
-            node.effects.append(HighWatermark(role.state.high_watermark))
-        if role.state.majority_fetched(event.replica.id):
+        if role.state.majority_fetched(event.replica):
             node.restart_check_quorum()
+        if moved:
+            node.commit(role.state.high_watermark)
     view = node.leader_view()
     node.effects.append(
         verdict._replace(
@@ -63,7 +63,7 @@ def fetch_asked(node: QuorumNode, event: FetchAsked) -> None:
 
 def snapshot_fetched(node: QuorumNode, event: SnapshotFetched) -> None:
     """A voter that loads a snapshot cannot fetch meanwhile; it lives all the same."""
-    if isinstance(node.role, Leader) and node.role.state.majority_fetched(event.replica.id):
+    if isinstance(node.role, Leader) and node.role.state.majority_fetched(event.replica):
         node.restart_check_quorum()
 
 

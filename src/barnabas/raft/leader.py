@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.raft.types import ReplicaKey, VoterSet
+from barnabas.raft.types import ReplicaKey, VoterSet, matches
 
 OBSERVER_EXPIRY_MS = 300_000
 """An observer that does not fetch for so long is dropped from DescribeQuorum (Kafka's value)."""
@@ -67,10 +67,25 @@ class LeaderState:
         self.observers: dict[ReplicaKey, ReplicaProgress] = {}
         self._recent_fetchers: set[int] = set()
 
-    def name_voters(self, voters: VoterSet) -> None:
-        """The same voters, with what is known of them now."""
+    def change_voters(self, voters: VoterSet) -> bool:
+        """Count these voters from now on; whether the high watermark moved."""
+        former, self.voters = self.voters, {}
         for voter_id, voter in voters.voters.items():
-            self.voters[voter_id].key = voter.key
+            progress = former.get(voter_id)
+            if progress is not None and matches(progress.key, voter.key):
+                del former[voter_id]
+            else:
+                progress = self.observers.pop(voter.key, None) or ReplicaProgress(voter.key)
+            progress.key = voter.key
+            self.voters[voter_id] = progress
+        self.observers.update((p.key, p) for p in former.values() if p.key.id != self.own.id)
+        self._recent_fetchers.clear()
+        return self._advance()
+
+    def voter(self, replica: ReplicaKey) -> ReplicaProgress | None:
+        """The progress of `replica` if it is a voter."""
+        progress = self.voters.get(replica.id)
+        return progress if progress is not None and matches(progress.key, replica) else None
 
     @property
     def own_end_offset(self) -> int:
@@ -88,11 +103,12 @@ class LeaderState:
 
     def fetched(self, replica: ReplicaKey, offset: int, leader_end: int, now_ms: int) -> bool:
         """A valid fetch came; whether the high watermark moved."""
-        progress = self.voters.get(replica.id)
+        progress = self.voter(replica)
         if progress is None:
             progress = self.observers.get(replica)
             if progress is None:
-                self.expire_observers(now_ms)
+                if len(self.observers) >= MAX_OBSERVERS:
+                    self.expire_observers(now_ms)
                 progress = ReplicaProgress(replica)
                 if len(self.observers) < MAX_OBSERVERS:
                     self.observers[replica] = progress
@@ -101,14 +117,14 @@ class LeaderState:
         progress.fetched(offset, leader_end, now_ms)
         return self._advance()
 
-    def majority_fetched(self, replica_id: int) -> bool:
+    def majority_fetched(self, replica: ReplicaKey) -> bool:
         """Note that a voter lives; whether a majority (the leader counts) has now shown so.
 
         Then the count starts anew, and with it the time for check-quorum.
         """
-        if replica_id not in self.voters or replica_id == self.own.id:
+        if self.voter(replica) is None or replica.id == self.own.id:
             return False
-        self._recent_fetchers.add(replica_id)
+        self._recent_fetchers.add(replica.id)
         needed = len(self.voters) // 2 + 1 - (1 if self.own.id in self.voters else 0)
         if len(self._recent_fetchers) < needed:
             return False
@@ -121,6 +137,11 @@ class LeaderState:
             k for k, o in self.observers.items() if now_ms - o.last_fetch_ms >= OBSERVER_EXPIRY_MS
         ]:
             del self.observers[key]
+
+    @property
+    def alone(self) -> bool:
+        """Whether the leader is the only voter."""
+        return list(self.voters) == [self.own.id]
 
     def silent_voters(self, now_ms: int, period_ms: int) -> list[int]:
         """Other voters that have not fetched for `period_ms`."""

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from barnabas.raft.types import (
     METADATA_PARTITION,
     METADATA_TOPIC,
+    METADATA_TOPIC_ID,
     NO_NODE,
     Endpoint,
     OffsetAndEpoch,
@@ -19,6 +20,8 @@ from barnabas.wire.messages import (
     begin_quorum_epoch_response,
     end_quorum_epoch_request,
     end_quorum_epoch_response,
+    fetch_request,
+    fetch_snapshot_request,
     vote_request,
     vote_response,
 )
@@ -184,13 +187,66 @@ def end_answer(
     return response
 
 
+def fetch_ask(
+    cluster_id: str,
+    own: ReplicaKey,
+    epoch: int,
+    log_end: OffsetAndEpoch,
+    *,
+    high_watermark: int,
+    max_bytes: int,
+    max_wait_ms: int,
+) -> fetch_request.FetchRequest:
+    """A Fetch of version 15 or later. It tells the leader that all below `log_end` is durable."""
+    partition = fetch_request.FetchPartition(
+        partition=METADATA_PARTITION,
+        current_leader_epoch=epoch,
+        fetch_offset=log_end.offset,
+        last_fetched_epoch=log_end.epoch,
+        replica_directory_id=own.directory_id,
+        high_watermark=high_watermark,
+    )
+    return fetch_request.FetchRequest(
+        cluster_id=cluster_id,
+        replica_state=fetch_request.ReplicaState(replica_id=own.id),
+        max_wait_ms=max_wait_ms,
+        max_bytes=max_bytes,
+        topics=[fetch_request.FetchTopic(METADATA_TOPIC, METADATA_TOPIC_ID, [partition])],
+    )
+
+
+def snapshot_ask(
+    cluster_id: str,
+    own: ReplicaKey,
+    epoch: int,
+    snapshot: OffsetAndEpoch,
+    *,
+    position: int,
+    max_bytes: int,
+) -> fetch_snapshot_request.FetchSnapshotRequest:
+    """A request for the part of a snapshot that begins at byte `position`."""
+    partition = fetch_snapshot_request.PartitionSnapshot(
+        partition=METADATA_PARTITION,
+        current_leader_epoch=epoch,
+        snapshot_id=fetch_snapshot_request.SnapshotId(snapshot.offset, snapshot.epoch),
+        position=position,
+        replica_directory_id=own.directory_id,
+    )
+    return fetch_snapshot_request.FetchSnapshotRequest(
+        cluster_id=cluster_id,
+        replica_id=own.id,
+        max_bytes=max_bytes,
+        topics=[fetch_snapshot_request.TopicSnapshot(METADATA_TOPIC, [partition])],
+    )
+
+
 def named_endpoints(endpoints: Sequence[Any]) -> tuple[Endpoint, ...]:
     """Endpoints of a leader as BeginQuorumEpoch and EndQuorumEpoch carry them."""
     return tuple(Endpoint(e.name, e.host, e.port) for e in endpoints)
 
 
 def answered_leader(response: Any, partition: Any) -> LeaderView:
-    """What a Vote, Begin or EndQuorumEpoch answer says about the leader."""
+    """What an answer says about the leader; `partition` has its id and epoch."""
     endpoints = tuple(
         Endpoint("", node.host, node.port)
         for node in response.node_endpoints

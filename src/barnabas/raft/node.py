@@ -1,14 +1,14 @@
 """`QuorumNode`: roles, elections and transitions of one member of the quorum.
 
 What leaders and others answer to Fetch is in `fetching`, what voters answer to each other in
-`peers`; both are functions over the node. Nothing here waits, sends or stores: see `effects`.
+`peers`, what followers do with the answers in `follower`; all are functions over the node. Nothing here waits, sends or stores: see `effects`.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple, assert_never
 
-from barnabas.raft import fetching, peers
+from barnabas.raft import fetching, follower, peers
 from barnabas.raft.effects import (
     BecameLeader,
     Effect,
@@ -19,7 +19,7 @@ from barnabas.raft.effects import (
     StartTimer,
     StopTimer,
 )
-from barnabas.raft.election import ElectionState
+from barnabas.raft.election import EMPTY, ElectionState
 from barnabas.raft.errors import QuorumError
 from barnabas.raft.events import (
     BeginEpochAnswered,
@@ -27,7 +27,12 @@ from barnabas.raft.events import (
     EndEpochAnswered,
     EndEpochAsked,
     Event,
+    FetchAnswered,
     FetchAsked,
+    LeaderRefused,
+    SnapshotDownloaded,
+    SnapshotPartAnswered,
+    VotersChanged,
     LogDurable,
     RequestFailed,
     ResignAsked,
@@ -54,6 +59,12 @@ from barnabas.raft.roles import (
 )
 from barnabas.raft.types import NO_NODE, Endpoint, LogView, OffsetAndEpoch, ReplicaKey, VoterSet
 
+MAX_EPOCH = 2**31 - 1
+FIRST_IN_LINE_MS = 10
+NEXT_IN_LINE_MS = 75
+"""When the leader's process is gone, voters stand for election in the order of their ids, so far
+apart that they do not split the vote."""
+
 
 class QuorumSettings(NamedTuple):
     """This node and its timeouts (ms): controller.quorum.election.timeout.ms and its siblings."""
@@ -79,7 +90,17 @@ class QuorumNode:
         self.log = log
         self.role: Role = Unattached(0)
         self.effects: list[Effect] = []
-        self._announced = (NO_NODE, -1)
+        self.voters_offset = -1
+        """Where the log names `voters`; -1 when that is known to be committed."""
+        snapshot = log.latest_snapshot
+        self.committed = 0 if snapshot is None else snapshot.offset
+        """End of what this node knows to be committed, in any role."""
+        self.durable = log.end_offset
+        self.catching_up = ""
+        """See `ElectionState`."""
+        self.retired = False
+        """It is shutting down: it still votes, but stands for no election."""
+        self._announced: tuple[int, int, tuple[Endpoint, ...]] = (NO_NODE, -1, ())
 
     @property
     def epoch(self) -> int:
@@ -90,6 +111,39 @@ class QuorumNode:
     def is_voter(self) -> bool:
         """Whether this node is in the voter set; all others are observers."""
         return self.voters.contains(self.own)
+
+    @property
+    def electable(self) -> bool:
+        """Whether this node may stand for election."""
+        return (
+            self.is_voter
+            and not self.retired
+            and self.epoch < MAX_EPOCH
+            and (not self.catching_up or self.founds_cluster(self.log_end))
+        )
+
+    def founds_cluster(self, candidate_end: OffsetAndEpoch) -> bool:
+        """Whether an election is the first of a cluster, as far as this node can tell."""
+        return self.catching_up == EMPTY and candidate_end.offset == 0 == self.log.end_offset
+
+    def may_vote_for(self, candidate_end: OffsetAndEpoch) -> bool:
+        """A voter that may have lost committed records cannot judge whether a candidate has them.
+
+        Of two voters both hold all that is committed, so the other one is safe to elect.
+        """
+        if not self.catching_up or self.founds_cluster(candidate_end):
+            return True
+        return len(self.voters.voters) == 2 and candidate_end.offset > 0
+
+    @property
+    def own_endpoints(self) -> tuple[Endpoint, ...]:
+        """Where others are told to reach this node."""
+        return self.endpoints_of(self.own.id, self.settings.endpoints)
+
+    def endpoints_of(self, node_id: int, told: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+        """Static voters are where the configuration says; others where they were last heard to be."""
+        listed = self.voters.endpoints(node_id)
+        return (listed or told) if self.voters.static else (told or listed)
 
     @property
     def leader_id(self) -> int:
@@ -111,20 +165,14 @@ class QuorumNode:
         leader_id = self.leader_id
         match self.role:
             case Leader() | Resigned():
-                endpoints = self.settings.endpoints
+                endpoints = self.own_endpoints
             case Follower():
                 endpoints = self.role.endpoints
+            case Prospective() if self.role.leader_endpoints:
+                endpoints = self.role.leader_endpoints
             case _:
                 endpoints = self.voters.endpoints(leader_id)
         return LeaderView(leader_id, self.epoch, endpoints if leader_id >= 0 else ())
-
-    def name_voters(self, voters: VoterSet) -> None:
-        """The log names the voters (kraft.version 1): the same nodes, their directories known now."""
-        if set(voters.voters) != set(self.voters.voters):
-            raise QuorumError("the voters changed; only their directories may become known")
-        self.voters = voters
-        if isinstance(self.role, Leader):
-            self.role.state.name_voters(voters)
 
     def step(self, event: Event) -> list[Effect]:
         """Take one event; returns what to do about it. Raises QuorumError when rules are broken."""
@@ -159,7 +207,19 @@ class QuorumNode:
             case SnapshotFetched():
                 fetching.snapshot_fetched(self, event)
             case ResignAsked():
+                self.retired = True
                 self.resign()
+            case FetchAnswered():
+                follower.fetch_answered(self, event)
+            case SnapshotPartAnswered():
+                follower.snapshot_part_answered(self, event)
+            case SnapshotDownloaded():
+                follower.snapshot_downloaded(self, event)
+            case LeaderRefused():
+                if event.epoch == self.epoch:
+                    self.suspect_leader()
+            case VotersChanged():
+                self._change_voters(event)
             case _:
                 assert_never(event)
         return self.effects
@@ -183,11 +243,40 @@ class QuorumNode:
         voted = self._vote_in(epoch)
         self._become(Follower(epoch, leader_id, endpoints, voted), durable=True)
         if self.is_voter:
-            timeout = self.settings.fetch_timeout_ms
-            self.effects.append(StartTimer(Timer.FETCH, timeout, timeout))
+            self.restart_fetch_timer()
+
+    def suspect_leader(self) -> None:
+        """The leader seems gone: grant pre-votes now, and ask for some without the fetch timeout.
+
+        A mistake is harmless, because voters that still hear the leader refuse pre-votes.
+        """
+        role = self.role
+        if not isinstance(role, Follower) or role.suspected:
+            return
+        role.fetched, role.suspected = False, True
+        ahead = sum(role.leader_id != voter < self.own.id for voter in self.voters.voters)
+        delay = FIRST_IN_LINE_MS + ahead * NEXT_IN_LINE_MS
+        self.effects.append(StartTimer(Timer.FETCH, delay, delay))
+
+    def stand_now(self) -> None:
+        """Another voter seeks election with a shorter log, and no leader is known: go first."""
+        role = self.role
+        if not self.electable:
+            return
+        if isinstance(role, Resigned):
+            self._become(Unattached(role.epoch + 1), durable=True)
+            self.become_prospective()
+        elif isinstance(role, Unattached) and role.voted is None:
+            self.become_prospective()
 
     def become_prospective(self) -> None:
         """Ask for pre-votes. Not written down: the epoch stays as it is."""
+        if not self.electable:
+            if isinstance(self.role, Prospective | Candidate):
+                self._become(Unattached(self.epoch, NO_NODE, self._vote_in(self.epoch)), durable=False)
+            if not isinstance(self.role, Follower):
+                self.restart_election_timer()
+            return
         view = self.leader_view()
         votes = Votes(self.voters.voters, self.own.id)
         voted = self._vote_in(self.epoch)
@@ -202,6 +291,9 @@ class QuorumNode:
 
     def become_candidate(self) -> None:
         """Open the next epoch and vote for oneself."""
+        if not self.electable:
+            return
+        self.catching_up = ""
         votes = Votes(self.voters.voters, self.own.id)
         self._become(Candidate(self.epoch + 1, votes), durable=True)
         self.campaign()
@@ -241,6 +333,10 @@ class QuorumNode:
 
     def maybe_transition(self, leader_id: int, epoch: int, endpoints: tuple[Endpoint, ...]) -> None:
         """Learn of a leader or of a newer epoch. Raises QuorumError on two leaders in an epoch."""
+        if leader_id == self.own.id and not self.consistent(leader_id, epoch):
+            # Others remember a leadership that this node lost with its disk.
+            leader_id = NO_NODE
+        endpoints = self.endpoints_of(leader_id, endpoints)
         if not self.consistent(leader_id, epoch):
             raise QuorumError(
                 f"epoch {epoch} has leader {leader_id}, known here is {self.leader_id}"
@@ -274,6 +370,17 @@ class QuorumNode:
             timeout = self.settings.election_timeout_ms
             self.effects.append(StartTimer(Timer.ELECTION, timeout, 2 * timeout))
 
+    def hurry_election_timer(self) -> None:
+        """A tenth of the usual time, where no leader is to be expected. Pre-votes disturb nobody."""
+        if self.is_voter:
+            timeout = self.settings.election_timeout_ms // 10
+            self.effects.append(StartTimer(Timer.ELECTION, timeout, 2 * timeout))
+
+    def restart_fetch_timer(self) -> None:
+        """The leader has so long to answer the next fetch."""
+        timeout = self.settings.fetch_timeout_ms
+        self.effects.append(StartTimer(Timer.FETCH, timeout, timeout))
+
     def restart_check_quorum(self) -> None:
         """A leader that hears nothing of a majority for so long must give up."""
         timeout = self.settings.fetch_timeout_ms * 3 // 2
@@ -288,7 +395,7 @@ class QuorumNode:
                         self.become_prospective()
                     case Prospective():
                         self.lost_pre_vote()
-                    case Resigned():
+                    case Resigned() if role.epoch < MAX_EPOCH:
                         self._become(Unattached(role.epoch + 1), durable=True)
                         self.restart_election_timer()
                         if self.voters.is_only(self.own):
@@ -296,10 +403,12 @@ class QuorumNode:
                     case _:
                         return
             case Timer.FETCH:
-                if isinstance(role, Follower) and self.is_voter:
+                if isinstance(role, Follower):
+                    role.fetched = False
                     self.become_prospective()
             case Timer.CHECK_QUORUM:
-                self.resign()
+                if not self.voters.is_only(self.own):
+                    self.resign()
             case Timer.BEGIN_EPOCH:
                 if isinstance(role, Leader):
                     period = self.settings.fetch_timeout_ms // 2
@@ -320,13 +429,14 @@ class QuorumNode:
     def _start(self, event: Started) -> None:
         election = event.election or ElectionState(0)
         own = self.own
+        self.catching_up = election.catching_up
         if election.epoch < self.log.last_epoch:
             self._become(Unattached(self.log.last_epoch), durable=True)
         elif election.leader_id == own.id:
             # It may not vote for another in an epoch that it led, and may have lost records of
             # that epoch that were not synced: so it never leads the same epoch again.
             self._become(Resigned(election.epoch), durable=True)
-        elif election.voted_for(own):
+        elif election.voted_for(own) and self.electable:
             votes = Votes(self.voters.voters, own.id)
             self._become(Candidate(election.epoch, votes), durable=True)
             self.campaign()
@@ -337,8 +447,7 @@ class QuorumNode:
                 durable=True,
             )
             if self.is_voter:
-                timeout = self.settings.fetch_timeout_ms
-                self.effects.append(StartTimer(Timer.FETCH, timeout, timeout))
+                self.restart_fetch_timer()
         else:
             self._become(
                 Unattached(election.epoch, election.leader_id, election.voted), durable=True
@@ -347,18 +456,56 @@ class QuorumNode:
             # There is nobody to wait for.
             if not isinstance(self.role, Leader):
                 self.become_prospective()
-        elif isinstance(self.role, Unattached | Resigned):
+        elif isinstance(self.role, Unattached):
+            self.hurry_election_timer()
+        elif isinstance(self.role, Resigned):
             self.restart_election_timer()
 
     def _log_durable(self, event: LogDurable) -> None:
-        if isinstance(self.role, Leader) and self.role.state.own_durable(
-            event.end_offset, event.now_ms
+        self.durable = event.end_offset
+        role = self.role
+        if isinstance(role, Leader) and role.state.own_durable(event.end_offset, event.now_ms):
+            self.commit(role.state.high_watermark)
+        self.note_caught_up()
+
+    def commit(self, offset: int) -> None:
+        """The leader's high watermark moved. A leader resigns once its own removal is committed."""
+        self.committed = offset
+        self.effects.append(HighWatermark(offset))
+        if not self.is_voter and offset > self.voters_offset:
+            self.resign()
+
+    def note_caught_up(self) -> None:
+        """Vote again once all that the leader has committed is durable here."""
+        role = self.role
+        if (
+            self.catching_up
+            and isinstance(role, Follower)
+            and 0 <= role.high_watermark <= self.durable
         ):
-            self.effects.append(HighWatermark(self.role.state.high_watermark))
+            self.catching_up = ""
+            self.persist()
+
+    def _change_voters(self, event: VotersChanged) -> None:
+        was_voter = self.is_voter
+        self.voters, self.voters_offset = event
+        role = self.role
+        if isinstance(role, Leader):
+            moved = role.state.change_voters(event.voters)
+            if not role.state.alone:
+                self.restart_check_quorum()
+                self._announce([v for v, p in role.state.voters.items() if not p.acknowledged and v != self.own.id])
+            if moved:
+                self.commit(role.state.high_watermark)
+        elif isinstance(role, Prospective):
+            self.lost_pre_vote()
+        elif isinstance(role, Unattached) and not was_voter:
+            self.restart_election_timer()
 
     def persist(self) -> None:
         """Write the present role down, as after a vote."""
-        self.effects.append(Persist(election_of(self.role, self.own)))
+        election = election_of(self.role, self.own)
+        self.effects.append(Persist(election._replace(catching_up=self.catching_up)))
 
     def _vote_in(self, epoch: int) -> ReplicaKey | None:
         election = election_of(self.role, self.own)
@@ -377,9 +524,10 @@ class QuorumNode:
         if durable:
             self.persist()
         leader_id = NO_NODE if isinstance(role, Resigned) else self.leader_id
-        if self._announced != (leader_id, role.epoch):
-            self._announced = (leader_id, role.epoch)
-            self.effects.append(LeaderChanged(leader_id, role.epoch, self.leader_view().endpoints))
+        announced = (leader_id, role.epoch, self.leader_view().endpoints)
+        if self._announced != announced:
+            self._announced = announced
+            self.effects.append(LeaderChanged(*announced))
 
     # Requests to other voters
 
@@ -408,7 +556,7 @@ class QuorumNode:
                 voter,
                 self.own.id,
                 self.epoch,
-                self.settings.endpoints,
+                self.own_endpoints,
             )
             self.effects.append(Send(voter_id, request))
         period = self.settings.fetch_timeout_ms // 2
@@ -421,14 +569,17 @@ class QuorumNode:
                 self.own.id,
                 self.epoch,
                 self.role.preferred_successors,
-                self.settings.endpoints,
+                self.own_endpoints,
             )
             self.effects.append(Send(voter_id, request))
 
     def _send_again(self, voter_id: int) -> None:
         """Ask anew what is still open with a voter; announcements come again by their timer."""
         match self.role:
-            case Prospective() | Candidate() if voter_id in self.role.votes.unanswered:
+            case Prospective() if self.role.votes.answers.get(voter_id, True) is not True:
+                # Who refused may notice in a moment that the leader is gone.
+                self._send_vote(voter_id)
+            case Candidate() if voter_id in self.role.votes.unanswered:
                 if not self.role.votes.lost:
                     self._send_vote(voter_id)
             case Resigned() if voter_id in self.role.unacknowledged:

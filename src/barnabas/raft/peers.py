@@ -34,6 +34,9 @@ from barnabas.wire.messages.vote_response import VoteResponse
 if TYPE_CHECKING:
     from barnabas.raft.node import QuorumNode
 
+MAX_EPOCH_STEP = 1 << 20
+"""A request may not raise the epoch by more. Epochs are 32 bits and can never be lowered."""
+
 
 def vote_asked(node: QuorumNode, event: VoteAsked) -> None:
     """Grant or refuse a vote or pre-vote."""
@@ -65,9 +68,21 @@ def _consider_vote(node: QuorumNode, voter_id: int, partition: Any) -> tuple[Err
     candidate = ReplicaKey(partition.replica_id, partition.replica_directory_id)
     own = node.log_end
     up_to_date = (last.epoch, last.offset) >= (own.epoch, own.offset)
-    granted = _grants(node, candidate, up_to_date=up_to_date, pre_vote=partition.pre_vote)
+    granted = node.may_vote_for(last) and _grants(
+        node, candidate, up_to_date=up_to_date, pre_vote=partition.pre_vote
+    )
     if granted and not partition.pre_vote:
+        if node.founds_cluster(last):
+            node.catching_up = ""
         _note_vote(node, candidate)
+    rival_first = (last.epoch, last.offset, -candidate.id) > (own.epoch, own.offset, -node.own.id)
+    if not partition.pre_vote:
+        if isinstance(node.role, Candidate) and not rival_first:
+            node.hurry_election_timer()  # the vote is split: one of the two tries again early
+    elif not up_to_date:
+        node.stand_now()
+    elif granted and rival_first and isinstance(node.role, Prospective):
+        node.lost_pre_vote()  # two that both went on would split the vote
     return ErrorCode.NONE, granted
 
 
@@ -178,6 +193,7 @@ def end_asked(node: QuorumNode, event: EndEpochAsked) -> None:
             successors or partition.preferred_successors,
             node.settings.election_backoff_max_ms,
         )
+        node.role.fetched, node.role.suspected = False, True
         node.effects.append(StartTimer(Timer.FETCH, delay, delay))
     answer = end_answer(error, node.leader_view(), event.version)
     node.effects.append(Respond(event.token, answer))
@@ -209,8 +225,7 @@ def _heed_leader(node: QuorumNode, partition: Any, endpoints: Sequence[Any]) -> 
     if not node.consistent(partition.leader_id, partition.leader_epoch):
         # Kafka stops here. A request alone shall not bring this node down.
         return ErrorCode.INVALID_REQUEST
-    known = named_endpoints(endpoints) or node.voters.endpoints(partition.leader_id)
-    node.maybe_transition(partition.leader_id, partition.leader_epoch, known)
+    node.maybe_transition(partition.leader_id, partition.leader_epoch, named_endpoints(endpoints))
     return ErrorCode.NONE
 
 
@@ -223,7 +238,12 @@ def _envelope_error(node: QuorumNode, cluster_id: str | None, partition: Any) ->
 def _voter_error(node: QuorumNode, sender_id: int, epoch: int) -> ErrorCode:
     if epoch < node.epoch:
         return ErrorCode.FENCED_LEADER_EPOCH
-    return ErrorCode.INVALID_REQUEST if sender_id < 0 else ErrorCode.NONE
+    if sender_id < 0 or sender_id == node.own.id or epoch - node.epoch > MAX_EPOCH_STEP:
+        return ErrorCode.INVALID_REQUEST
+    if isinstance(node.role, Leader) and node.role.state.alone:
+        # A leader has the newest voter set, so nobody else can be a candidate or a leader.
+        return ErrorCode.INCONSISTENT_VOTER_SET
+    return ErrorCode.NONE
 
 
 def _meant_for(node: QuorumNode, voter_id: int, directory_id: bytes) -> bool:
@@ -239,14 +259,13 @@ def _learned(node: QuorumNode, response: Any, partition: Any) -> bool:
     error = partition.error_code
     if told.epoch < node.epoch or error == ErrorCode.UNKNOWN_LEADER_EPOCH:
         return True
-    endpoints = told.endpoints or node.voters.endpoints(told.leader_id)
     if told.epoch > node.epoch or error in (
         ErrorCode.FENCED_LEADER_EPOCH,
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ):
-        node.maybe_transition(told.leader_id, told.epoch, endpoints)
+        node.maybe_transition(told.leader_id, told.epoch, told.endpoints)
         return True
     if told.leader_id >= 0 and node.leader_id < 0:
-        node.maybe_transition(told.leader_id, told.epoch, endpoints)
+        node.maybe_transition(told.leader_id, told.epoch, told.endpoints)
         return True
     return False

@@ -91,13 +91,18 @@ class Leader:
 
 @dataclass(slots=True)
 class Follower:
-    """Follows a leader that it can reach. `fetched`: it has fetched from it with success."""
+    """Follows a leader that it can reach. `fetched`: it has fetched from it with success.
+
+    `suspected`: the leader seems gone and an election is due. `high_watermark` is the leader's.
+    """
 
     epoch: int
     leader_id: int
     endpoints: tuple[Endpoint, ...]
     voted: ReplicaKey | None = None
     fetched: bool = False
+    suspected: bool = False
+    high_watermark: int = -1
 
 
 @dataclass(slots=True)

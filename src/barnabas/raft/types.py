@@ -49,7 +49,7 @@ class VoterSet(NamedTuple):
     voters: Mapping[int, Voter]
 
     def contains(self, key: ReplicaKey) -> bool:
-        """Whether `key` is a voter; directories count only where both are known."""
+        """Whether `key` is a voter: by id, and by directory where the voter set knows it."""
         voter = self.voters.get(key.id)
         return voter is not None and matches(voter.key, key)
 
@@ -57,19 +57,20 @@ class VoterSet(NamedTuple):
         """Whether `key` is the one and only voter."""
         return len(self.voters) == 1 and self.contains(key)
 
+    @property
+    def static(self) -> bool:
+        """Whether it comes from the configuration (kraft.version 0)."""
+        return all(voter.key.directory_id == ZERO for voter in self.voters.values())
+
     def endpoints(self, node_id: int) -> tuple[Endpoint, ...]:
         """Endpoints of a voter, empty when it is none."""
         voter = self.voters.get(node_id)
         return () if voter is None else voter.endpoints
 
 
-def matches(ours: ReplicaKey, theirs: ReplicaKey) -> bool:
-    """Same id, and same directory where both sides know it."""
-    if ours.id != theirs.id:
-        return False
-    return ZERO in (ours.directory_id, theirs.directory_id) or (
-        ours.directory_id == theirs.directory_id
-    )
+def matches(voter: ReplicaKey, replica: ReplicaKey) -> bool:
+    """Whether `replica` is that voter. A node with a replaced disk is not (KIP-853)."""
+    return voter.id == replica.id and voter.directory_id in (ZERO, replica.directory_id)
 
 
 class LogView(Protocol):
