@@ -70,6 +70,9 @@ class Executor(Protocol):
     def unfinished(self) -> int:
         """Jobs that were submitted and are not done: in the queue or running."""
 
+    def dedicated(self) -> Executor:
+        """An executor whose jobs never queue behind this one's. It is closed with this one."""
+
     def stream(
         self,
         job: Callable[[Bench], Iterator[T]],

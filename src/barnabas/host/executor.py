@@ -32,6 +32,7 @@ class HostExecutor:
     """
 
     __slots__ = (
+        "_children",
         "_finished",
         "_idle",
         "_jobs",
@@ -53,6 +54,7 @@ class HostExecutor:
         self._idle = 0
         self._waking = False
         self._workers: Workers | None = None
+        self._children: list[HostExecutor] = []
 
     def submit(
         self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]
@@ -92,6 +94,11 @@ class HostExecutor:
         """Jobs in the queue or running; `_idle` is what the threads could take more."""
         return len(self._threads) - self._idle
 
+    def dedicated(self) -> HostExecutor:
+        """An executor with a thread of its own, which is closed with this one."""
+        self._children.append(HostExecutor(self._loop, 1))
+        return self._children[-1]
+
     def stream(
         self,
         job: Callable[[Bench], Iterator[T]],
@@ -118,6 +125,8 @@ class HostExecutor:
         Streamed jobs are cut off. Without `wait` threads end when their jobs do.
         """
         self._max_threads = 0
+        for child in self._children:
+            child.close(wait=wait)
         if self._workers is not None:
             self._workers.close()
         for _ in self._threads:

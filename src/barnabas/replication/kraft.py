@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 
+from barnabas.client.internode import Connector
 from barnabas.config.broker import BrokerConfig
-from barnabas.log.files import MIN_LIMIT, FilePool
-from barnabas.log.writer import LogWriter
+from barnabas.config.values import ConfigError
 from barnabas.ports import Ports
-from barnabas.replication.metadata_log import MetadataLog, MetadataLogSettings
+from barnabas.raft.node import QuorumSettings
+from barnabas.raft.types import Endpoint, ReplicaKey, Voter, VoterSet
+from barnabas.replication.metadata_log import MetadataLog
+from barnabas.replication.quorum_settings import (
+    Address,
+    MetadataLogSettings,
+    NetworkSettings,
+    sole_voter,
+)
 from barnabas.replication.snapshotter import SnapshotSettings
 from barnabas.wire.message import Message
 
 METADATA_DIRECTORY = "__cluster_metadata-0"
+LOOPBACK = ("localhost", "127.0.0.1", "::1")
+MAX_PORT = 65_535
 
 
 def make_kraft(
@@ -26,12 +35,32 @@ def make_kraft(
     bootstrap: Sequence[Message],
     clean: bool,
     on_failed: Callable[[BaseException], None],
+    connector: Connector | None = None,
 ) -> MetadataLog:
-    """The store in `log_directory`, not started yet. `clean`: the last stop was a clean one."""
-    settings = MetadataLogSettings.single(
-        f"{log_directory}/{METADATA_DIRECTORY}", config.node_id, directory_id, cluster_id
-    )._replace(
-        bootstrap=bootstrap,
+    """The store in `log_directory`, not started yet. `clean`: the last stop was a clean one.
+
+    Raises ConfigError.
+    """
+    network = NetworkSettings(
+        config.controller_listener_names[0],
+        tuple(map(_address, config.get_list("controller.quorum.bootstrap.servers"))),
+        config.get_int("controller.quorum.request.timeout.ms"),
+        config.get_int("controller.quorum.retry.backoff.ms"),
+        config.get_int("controller.quorum.fetch.max.bytes"),
+        config.get_int("controller.quorum.fetch.snapshot.max.bytes"),
+        config.get_bool("controller.quorum.auto.join.enable"),
+    )
+    settings = MetadataLogSettings(
+        f"{log_directory}/{METADATA_DIRECTORY}",
+        QuorumSettings(
+            ReplicaKey(config.node_id, directory_id),
+            cluster_id,
+            config.get_int("controller.quorum.election.timeout.ms"),
+            config.get_int("controller.quorum.fetch.timeout.ms"),
+            config.get_int("controller.quorum.election.backoff.max.ms"),
+        ),
+        _static_voters(config, network),
+        bootstrap,
         default_min_isr=config.get_int("min.insync.replicas"),
         clean=clean,
         segment_bytes=config.get_int_or_none("internal.metadata.log.segment.bytes")
@@ -43,26 +72,33 @@ def make_kraft(
             config.get_int("metadata.max.retention.bytes"),
             config.get_int("metadata.max.retention.ms"),
         ),
+        network=network,
+        controller="controller" in config.get_list("process.roles"),
     )
-    pool = FilePool(ports.disk, MIN_LIMIT)
+    return MetadataLog(settings, ports, connector or Connector(ports, config), on_failed)
 
-    def schedule(callback: Callable[[], None]) -> None:
-        asyncio.get_running_loop().call_soon(callback)
 
-    writer = LogWriter(
-        pool,
-        ports.executor,
-        ports.clock,
-        schedule=schedule,
-        on_failure=lambda _, error: store.fail(error),
-    )
-    store = MetadataLog(
-        settings,
-        clock=ports.clock,
-        random=ports.random,
-        executor=ports.executor,
-        pool=pool,
-        writer=writer,
-        on_failed=on_failed,
-    )
-    return store
+def _static_voters(config: BrokerConfig, network: NetworkSettings) -> VoterSet:
+    """controller.quorum.voters. Without them, a node whose only bootstrap server is itself needs no
+    `barnabas format`: it is a static quorum of one until the log names voters."""
+    voters = {
+        node_id: Voter(ReplicaKey(node_id), (Endpoint(network.listener, host, port),))
+        for node_id, (host, port) in config.quorum_voters.items()
+    }
+    servers = network.bootstrap_servers
+    if not voters and len(servers) == 1 and _is_own(config, *servers[0]):
+        return sole_voter(config.node_id)
+    return VoterSet(voters)
+
+
+def _is_own(config: BrokerConfig, host: str, port: int) -> bool:
+    names = config.controller_listener_names
+    own = [e for e in (*config.listeners, *(config.advertised_listeners or ())) if e.name in names]
+    return any(port in (0, e.port) and (host == e.host or host in LOOPBACK) for e in own)
+
+
+def _address(text: str) -> Address:
+    host, _, port = text.rpartition("://")[2].rpartition(":")
+    if not (host and port.isascii() and port.isdigit() and int(port) <= MAX_PORT):
+        raise ConfigError(f"controller.quorum.bootstrap.servers: {text!r} is not HOST:PORT.")
+    return host.removeprefix("[").removesuffix("]"), int(port)

@@ -1,8 +1,12 @@
-"""What the log's control records say of the quorum itself: kraft.version and the voters (KIP-853)."""
+"""What the log's control records say of the quorum itself: kraft.version and the voters (KIP-853).
+
+A voter set is in force from the moment it is appended, and is undone when the log is truncated.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
+from typing import NamedTuple
 
 from barnabas.metadata.errors import MetadataError
 from barnabas.metadata.snapshot import BATCH_LIMIT
@@ -16,40 +20,15 @@ from barnabas.wire.messages.kraft_version_record import KRaftVersionRecord
 from barnabas.wire.messages.voters_record import VotersRecord
 
 
-class Membership:
-    """kraft.version and voters as control records say (KIP-853).
+class Membership(NamedTuple):
+    """kraft.version and the voters as of the record at `offset`.
 
-    `record` is None under static voters; `offset` is where it stands in the log, -1 when only the
-    bootstrap snapshot has it.
+    `record` is None under static voters. `offset` is -1 for what only the bootstrap snapshot says.
     """
 
-    __slots__ = ("kraft_version", "offset", "record")
-
-    def __init__(self) -> None:
-        self.kraft_version = 0
-        self.record: VotersRecord | None = None
-        self.offset = -1
-
-    def feed(self, data: Buffer, position: int) -> None:
-        """Take the control batch at `position`. Raises MetadataError."""
-        try:
-            for record in read_records(data, position, limit=BATCH_LIMIT):
-                self._learn(read_control(record), record.offset)
-        except CorruptRecord as error:
-            raise MetadataError(f"damaged control batch: {error}") from error
-
-    def take(self, messages: Sequence[tuple[ControlType, Message]], base_offset: int) -> None:
-        """Take what was committed from `base_offset` on."""
-        for offset, (_, message) in enumerate(messages, base_offset):
-            self._learn(message, offset)
-
-    def _learn(self, message: Message | None, offset: int) -> None:
-        match message:
-            case KRaftVersionRecord():
-                self.kraft_version = message.kraft_version
-            case VotersRecord():
-                self.record = message
-                self.offset = offset
+    offset: int = -1
+    kraft_version: int = 0
+    record: VotersRecord | None = None
 
     def voters(self, static: VoterSet) -> VoterSet:
         """The voter set in force."""
@@ -64,3 +43,54 @@ class Membership:
                 for v in self.record.voters
             }
         )
+
+    def control_records(self) -> list[tuple[ControlType, Message]]:
+        """The records that say all this; none under static voters."""
+        if self.kraft_version == 0 or self.record is None:
+            return []
+        return [
+            (ControlType.KRAFT_VERSION, KRaftVersionRecord(kraft_version=self.kraft_version)),
+            (ControlType.KRAFT_VOTERS, self.record),
+        ]
+
+
+class MembershipHistory:
+    """Every membership from a snapshot on."""
+
+    __slots__ = ("_entries",)
+
+    def __init__(self, first: Membership) -> None:
+        self._entries = [first]
+
+    @property
+    def latest(self) -> Membership:
+        """The one in force, committed or not."""
+        return self._entries[-1]
+
+    def below(self, end_offset: int) -> Membership:
+        """The one in force when the log ended at `end_offset`."""
+        newest_first: Iterable[Membership] = reversed(self._entries)
+        return next((m for m in newest_first if m.offset < end_offset), self._entries[0])
+
+    def feed(self, batch: Buffer) -> None:
+        """Take a control batch that was appended. Raises MetadataError."""
+        try:
+            for record in read_records(batch, 0, limit=BATCH_LIMIT):
+                match read_control(record):
+                    case KRaftVersionRecord(kraft_version=level):
+                        self._entries.append(Membership(record.offset, level, self.latest.record))
+                    case VotersRecord() as voters:
+                        if not voters.voters:
+                            raise MetadataError(f"record {record.offset} names no voter")
+                        level = self.latest.kraft_version
+                        self._entries.append(Membership(record.offset, level, voters))
+        except CorruptRecord as error:
+            raise MetadataError(f"damaged control batch: {error}") from error
+
+    def truncate(self, end_offset: int) -> None:
+        """The log ends at `end_offset` now."""
+        self._entries[1:] = [m for m in self._entries[1:] if m.offset < end_offset]
+
+    def restart(self, first: Membership) -> None:
+        """A snapshot has replaced the log."""
+        self._entries = [first]

@@ -6,6 +6,7 @@ Everything here blocks; run it on the executor. Every write is whole or not ther
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -16,12 +17,15 @@ from barnabas.raft.election import ElectionState, decode_election, encode_electi
 from barnabas.raft.types import OffsetAndEpoch
 
 QUORUM_STATE = "quorum-state"
+COMMITTED_OFFSET = "committed-offset"
+DAMAGED_FILES = "damaged"
 CHECKPOINT = ".checkpoint"
 PART = ".checkpoint.part"
 MAX_QUORUM_STATE_BYTES = 1 << 20
 MAX_SNAPSHOT_BYTES = 1 << 30
 """An image of some ten million partitions; a larger file is refused rather than read."""
 
+_OFFSET_TWICE = struct.Struct(">qq")
 _SNAPSHOT = re.compile(r"(\d{20})-(\d{10})\.checkpoint\Z")
 BOOTSTRAP_SNAPSHOT = OffsetAndEpoch(0, 0)
 """The format command of a dynamic quorum leaves one with the voters, and without metadata."""
@@ -55,6 +59,40 @@ def write_quorum_state(
     """Durable when this returns: a vote or an epoch must not be forgotten once it was told."""
     content = encode_election(state, kraft_version=kraft_version, voter_ids=list(voter_ids))
     replace_file(disk, f"{directory}/{QUORUM_STATE}", content)
+
+
+def read_committed_offset(disk: Disk, directory: str) -> int:
+    """An offset that the log has reached with committed, durable records; 0 when none is known.
+
+    Recovery cuts a log at the first bad batch. This tells a damaged log from a torn last write.
+    """
+    path = f"{directory}/{COMMITTED_OFFSET}"
+    if not disk.exists(path) or _size(disk, path) != _OFFSET_TWICE.size:
+        return 0
+    offset, inverted = _OFFSET_TWICE.unpack(read_file(disk, path) or b"")
+    return int(offset) if offset == ~inverted else 0
+
+
+def write_committed_offset(disk: Disk, directory: str, offset: int) -> None:
+    """Not synced: any older value is true as well, and a torn one is ignored."""
+    file = disk.open(f"{directory}/{COMMITTED_OFFSET}", create=True)
+    try:
+        file.pwritev([_OFFSET_TWICE.pack(offset, ~offset)], 0)
+    finally:
+        file.close()
+
+
+def set_aside(disk: Disk, directory: str) -> str:
+    """Move all files but quorum-state into a subdirectory, and return its path."""
+    aside = f"{directory}/{DAMAGED_FILES}"
+    disk.remove_tree(aside)
+    disk.make_dirs(aside)
+    for name in disk.list_dir(directory):
+        if name not in (QUORUM_STATE, DAMAGED_FILES):
+            disk.rename(f"{directory}/{name}", f"{aside}/{name}")
+    disk.sync_dir(aside)
+    disk.sync_dir(directory)
+    return aside
 
 
 def tidy_snapshots(disk: Disk, directory: str) -> list[SnapshotFile]:

@@ -1,11 +1,14 @@
-"""Opening the metadata log: newest snapshot, then every batch behind it, folded into one image."""
+"""Opening the metadata log: the image of the newest snapshot, and the batches behind it.
+
+How much of those batches is committed only a leader can tell, so they are not folded here.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
-from barnabas.config.log_config import LogConfig
-from barnabas.log.checkpoints import encode_partition_metadata, replace_file
+from barnabas.log.checkpoints import encode_partition_metadata, read_file, replace_file
+from barnabas.log.errors import LogDamaged
 from barnabas.log.files import FilePool
 from barnabas.log.log import Log
 from barnabas.log.names import LOG, PARTITION_METADATA
@@ -14,77 +17,119 @@ from barnabas.log.segment import Segment
 from barnabas.metadata.delta import MetadataDelta
 from barnabas.metadata.errors import MetadataError
 from barnabas.metadata.image import MetadataImage, Provenance
-from barnabas.metadata.snapshot import BATCH_LIMIT, decode_batch, read_snapshot
-from barnabas.metadata.transactions import TransactionBuffer
-from barnabas.ports import Disk, File
-from barnabas.raft.election import ElectionState
+from barnabas.metadata.snapshot import BATCH_LIMIT, read_snapshot
+from barnabas.ports import Buffer, Disk, File, Ports
+from barnabas.raft.election import DAMAGED, EMPTY, ElectionState, static_voter_ids
+from barnabas.raft.errors import QuorumError
 from barnabas.raft.types import (
     METADATA_PARTITION,
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
     OffsetAndEpoch,
+    VoterSet,
 )
 from barnabas.records.batch import BatchHeader, crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
-from barnabas.replication.membership import Membership
+from barnabas.replication.membership import Membership, MembershipHistory
 from barnabas.replication.metadata_files import (
     BOOTSTRAP_SNAPSHOT,
+    MAX_QUORUM_STATE_BYTES,
+    QUORUM_STATE,
     SnapshotFile,
     drop_segments_behind,
+    read_committed_offset,
     read_quorum_state,
     read_snapshot_file,
+    remove_snapshots,
+    set_aside,
     tidy_snapshots,
+    write_quorum_state,
 )
+from barnabas.replication.quorum_settings import MetadataLogSettings, sole_voter
+from barnabas.wire.message import Message
 
 CHUNK_BYTES = 4 << 20
 
 
-class LoadedLog:
-    """What was found on disk: the log, and the image of everything in it.
+class MetadataDamaged(MetadataError):
+    """Bytes are wrong or missing, as opposed to intact records that this node cannot run."""
 
-    `delta` leads from the empty image to `image`. `bytes_replayed` since the newest snapshot.
+
+class LoadedLog:
+    """What was found on disk. `image` is of the newest snapshot, `tail` the log behind it.
+
+    `bootstrap`: first records of a cluster that Kafka 4.4 keeps in the bootstrap snapshot.
+    `damage` says what was lost, if anything.
     """
 
-    __slots__ = (
-        "bytes_replayed",
-        "delta",
-        "election",
-        "image",
-        "log",
-        "membership",
-        "snapshots",
-        "transaction",
-    )
-
-    def __init__(self, log: Log, snapshots: list[SnapshotFile]) -> None:
+    def __init__(self, log: Log, snapshots: list[SnapshotFile], static_voters: VoterSet) -> None:
         self.log = log
         self.snapshots = snapshots
+        self.static_voters = static_voters
         self.election: ElectionState | None = None
-        self.membership = Membership()
-        self.transaction = TransactionBuffer()
-        self.delta = MetadataDelta(MetadataImage.empty())
-        self.image = self.delta.image
-        self.bytes_replayed = 0
+        self.history = MembershipHistory(Membership())
+        self.image = MetadataImage.empty()
+        self.tail: list[tuple[bytes, BatchHeader]] = []
+        self.bootstrap: list[Message] = []
+        self.damage = ""
 
 
-def load_metadata(
-    directory: str,
-    config: LogConfig,
-    *,
-    pool: FilePool,
-    now_ms: Callable[[], int],
-    pick_jitter: Callable[[int], int],
-    clean: bool,
-) -> LoadedLog:
-    """Open `directory` (made when absent). Blocks: run it on the executor.
+def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -> LoadedLog:
+    """Open the directory (made when absent). Blocks: run it on the executor.
 
-    Raises MetadataError, QuorumError, LogDamaged, OSError.
+    A damaged log is set aside where the configuration names other nodes to fetch it from. Raises
+    MetadataError, QuorumError, LogDamaged, OSError.
     """
-    disk = pool.disk
+    disk, directory = pool.disk, settings.directory
     if not disk.exists(directory):
         disk.make_dirs(directory)
         # The directory's own name must survive a crash as well as what will be in it.
         disk.sync_dir(directory.rpartition("/")[0])
+    static = _static_voters(settings, disk)
+    election = None
+    try:
+        election = read_quorum_state(disk, directory)
+        loaded = _load(settings, pool, ports, static)
+    except (MetadataDamaged, LogDamaged, QuorumError) as error:
+        if not settings.names_others or static.is_only(settings.quorum.own):
+            raise
+        election = (election or ElectionState(0))._replace(catching_up=DAMAGED)
+        # First the mark: with it, whatever a crash leaves of the log is never trusted.
+        write_quorum_state(disk, directory, election, 1, ())
+        aside = set_aside(disk, directory)
+        loaded = _load(settings, pool, ports, static)
+        loaded.damage = f"{error} (its files are now in {aside})"
+    end, committed = loaded.log.end_offset, read_committed_offset(disk, directory)
+    if end < committed:
+        election = (election or ElectionState(0))._replace(catching_up=DAMAGED)
+        loaded.damage = loaded.damage or f"it ends at {end} and once reached {committed}"
+    elif election is None and end == 0:
+        election = ElectionState(0, catching_up=EMPTY)
+    loaded.election = election
+    return loaded
+
+
+def read_image(data: Buffer, snapshot: OffsetAndEpoch) -> tuple[MetadataImage, Membership]:
+    """What a snapshot holds. Raises MetadataDamaged, MetadataError."""
+    _check_snapshot(data)
+    delta = MetadataDelta(MetadataImage.empty())
+    content = read_snapshot(data, delta.replay)
+    last = snapshot.offset - 1
+    image = delta.apply(Provenance(last, snapshot.epoch, content.last_contained_timestamp_ms))
+    return image, Membership(last, content.kraft_version, content.voters)
+
+
+def _static_voters(settings: MetadataLogSettings, disk: Disk) -> VoterSet:
+    """Without configured voters, a node that was its own static quorum remains that."""
+    if settings.voters.voters or not settings.controller:
+        return settings.voters
+    state = read_file(disk, f"{settings.directory}/{QUORUM_STATE}", MAX_QUORUM_STATE_BYTES)
+    own_id = settings.quorum.own.id
+    return sole_voter(own_id) if static_voter_ids(state or b"") == [own_id] else settings.voters
+
+
+def _load(settings: MetadataLogSettings, pool: FilePool, ports: Ports, static: VoterSet) -> LoadedLog:
+    disk, directory = pool.disk, settings.directory
     snapshots = tidy_snapshots(disk, directory)
     newest = next((s.id for s in reversed(snapshots) if s.id != BOOTSTRAP_SNAPSHOT), None)
 
@@ -93,77 +138,81 @@ def load_metadata(
             METADATA_TOPIC,
             METADATA_PARTITION,
             directory,
-            config,
+            settings.log_config(),
             pool=pool,
-            now_ms=now_ms,
-            pick_jitter=pick_jitter,
-            clean=clean,
+            now_ms=ports.clock.wall_ms,
+            pick_jitter=ports.random.below,
+            clean=settings.clean,
             log_start=log_start,
         )
 
+    found = None if newest is None else read_image(read_snapshot_file(disk, directory, newest), newest)
     log = opened(0)
-    if newest is not None and _ahead(newest, log):
+    if newest is not None and _replaces(newest, log):
         drop_segments_behind(disk, directory)
         log = opened(newest.offset)
-    if log.log_start_offset > 0 and (newest is None or newest.offset < log.log_start_offset):
-        raise MetadataError(
+    start = 0 if newest is None else newest.offset
+    if start < log.log_start_offset:
+        raise MetadataDamaged(
             f"the metadata log starts at {log.log_start_offset} and no snapshot reaches that far"
         )
+    stale = [s.id for s in snapshots if 0 < s.id.offset < log.log_start_offset]
+    remove_snapshots(disk, directory, stale)
     if log.topic_id is None:
         content = encode_partition_metadata(METADATA_TOPIC_ID)
         replace_file(disk, f"{directory}/{PARTITION_METADATA}", content)
         log.topic_id = METADATA_TOPIC_ID
-    loaded = LoadedLog(log, snapshots)
-    loaded.election = read_quorum_state(disk, directory)
-    _replay(loaded, disk, directory, newest)
+    log.high_watermark = start
+    loaded = LoadedLog(log, [s for s in snapshots if s.id not in stale], static)
+    if found is not None:
+        loaded.image = found[0]
+        loaded.history.restart(found[1])
+    elif snapshots:
+        _read_bootstrap(loaded, read_snapshot_file(disk, directory, BOOTSTRAP_SNAPSHOT))
+    _read_tail(loaded, disk, start)
     return loaded
 
 
-def _ahead(snapshot: OffsetAndEpoch, log: Log) -> bool:
-    return (snapshot.epoch, snapshot.offset) > (max(log.latest_epoch, 0), log.end_offset)
+def _replaces(snapshot: OffsetAndEpoch, log: Log) -> bool:
+    """Whether the log is not the one that the snapshot belongs to, or ends before it."""
+    if snapshot.offset > log.end_offset:
+        return True
+    if snapshot.offset > log.log_start_offset:
+        return log.epochs.epoch_for_offset(snapshot.offset - 1) != snapshot.epoch
+    # An empty log may have kept the epochs of its predecessor.
+    return snapshot.offset == log.end_offset and len(log.epochs) > 0
 
 
-def _replay(loaded: LoadedLog, disk: Disk, directory: str, newest: OffsetAndEpoch | None) -> None:
-    provenance = Provenance(-1, -1, -1)
-    start = loaded.log.log_start_offset
-    for snapshot in loaded.snapshots:
-        # The bootstrap snapshot of a dynamic quorum speaks of voters only.
-        if snapshot.id == BOOTSTRAP_SNAPSHOT:
-            _read_membership(loaded, disk, directory, snapshot.id)
-    if newest is not None:
-        content = read_snapshot(read_snapshot_file(disk, directory, newest), loaded.delta.replay)
-        if content.voters is not None:
-            loaded.membership.kraft_version = content.kraft_version
-            loaded.membership.record = content.voters
-            loaded.membership.offset = newest.offset - 1
-        start = newest.offset
-        provenance = Provenance(
-            newest.offset - 1, newest.epoch, content.last_contained_timestamp_ms
-        )
-    for data, position, header in read_log(disk, loaded.log.segments, start):
+def _read_bootstrap(loaded: LoadedLog, data: bytes) -> None:
+    _check_snapshot(data)
+    content = read_snapshot(data, loaded.bootstrap.append)
+    loaded.history.restart(Membership(-1, content.kraft_version, content.voters))
+
+
+def _read_tail(loaded: LoadedLog, disk: Disk, end: int) -> None:
+    for data, position, header in read_log(disk, loaded.log.segments, end):
+        if header.base_offset != end:
+            raise MetadataDamaged(f"the metadata log jumps from {end} to {header.base_offset}")
+        batch = data[position : position + header.size]
         if header.is_control:
-            loaded.membership.feed(data, position)
-        else:
-            records = decode_batch(data, position)
-            loaded.delta.replay_all(loaded.transaction.feed(records, header.base_offset))
-        provenance = Provenance(header.last_offset, header.leader_epoch, header.max_timestamp)
-        loaded.bytes_replayed += header.size
-    if provenance.offset + 1 != loaded.log.end_offset:
-        raise MetadataError(
-            f"the metadata log ends at {loaded.log.end_offset}, replay at {provenance.offset + 1}"
-        )
-    loaded.image = loaded.delta.apply(provenance)
+            loaded.history.feed(batch)
+        loaded.tail.append((batch, header))
+        end = header.next_offset
+    if end != loaded.log.end_offset:
+        raise MetadataDamaged(f"the metadata log ends at {loaded.log.end_offset}, replay at {end}")
 
 
-def _read_membership(
-    loaded: LoadedLog, disk: Disk, directory: str, snapshot: OffsetAndEpoch
-) -> None:
-    def unexpected(_: object) -> None:
-        raise MetadataError("the bootstrap snapshot holds metadata records")
-
-    content = read_snapshot(read_snapshot_file(disk, directory, snapshot), unexpected)
-    loaded.membership.kraft_version = content.kraft_version
-    loaded.membership.record = content.voters
+def _check_snapshot(data: Buffer) -> None:
+    end, footer = 0, False
+    try:
+        for position, header in iter_batches(data):
+            if not crc_valid(data, position, header.size):
+                raise MetadataDamaged(f"wrong checksum at byte {position} of a snapshot")
+            end, footer = position + header.size, header.is_control and position > 0
+    except CorruptRecord as error:
+        raise MetadataDamaged(f"damaged snapshot: {error}") from error
+    if end != len(data) or not footer:
+        raise MetadataDamaged("the snapshot is not complete")
 
 
 def read_log(
@@ -171,7 +220,7 @@ def read_log(
 ) -> Iterator[tuple[bytes, int, BatchHeader]]:
     """(buffer, position, header) of each batch at or above offset `start`, checksums verified.
 
-    Raises MetadataError for a damaged batch, OSError.
+    Raises MetadataDamaged for a damaged batch, OSError.
     """
     for at, segment in enumerate(segments):
         if at + 1 < len(segments) and segments[at + 1].base_offset <= start:
@@ -183,10 +232,10 @@ def read_log(
                 if header.next_offset <= start:
                     continue
                 if not crc_valid(data, place, header.size):
-                    raise MetadataError(f"wrong checksum at byte {position + place} of {path}")
+                    raise MetadataDamaged(f"wrong checksum at byte {position + place} of {path}")
                 yield data, place, header
         except CorruptRecord as error:
-            raise MetadataError(f"{path}: {error}") from error
+            raise MetadataDamaged(f"{path}: {error}") from error
         finally:
             file.close()
 
@@ -202,6 +251,6 @@ def _chunks(file: File, path: str) -> Iterator[tuple[bytes, int, BatchHeader, in
             yield data, place, header, position
         if used == 0:
             if chunk > BATCH_LIMIT or len(data) < chunk:
-                raise MetadataError(f"no whole batch at byte {position} of {path}")
+                raise MetadataDamaged(f"no whole batch at byte {position} of {path}")
             chunk = 2 * BATCH_LIMIT
         position += used

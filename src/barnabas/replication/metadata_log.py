@@ -1,296 +1,193 @@
-"""`MetadataLog`: the log of `__cluster_metadata-0`, the quorum over it, and the published image.
+"""`MetadataLog`: the KRaft `MetadataStore`. It connects the quorum, the local log and the fold.
 
-Two images: the *pending* one contains everything appended and is what decisions are made on, so
-that commands queue without waiting for each other; the *committed* one (`image`) ends below the
-high watermark and is what the rest of the node sees. Both are folds over the very bytes that are
-in the log. All methods run on the event loop.
+`QuorumDriver` runs the quorum's state machine and hands its effects to this class. `QuorumClient`
+and `QuorumFetcher` talk to other nodes; `reads` and `voter_changes` answer them. All methods run on
+the event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeVar
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from typing import Any, TypeVar
 
-from barnabas.config.log_config import LogConfig
+from barnabas.client.internode import Connector
 from barnabas.log.errors import StorageError
-from barnabas.log.files import FilePool
-from barnabas.log.flush import Flush, settle_together
-from barnabas.log.writer import LogWriter
-from barnabas.metadata.bootstrap import activation_records, bootstrap_records
-from barnabas.metadata.controller.decision import MAX_RECORDS_PER_BATCH, Deciding, Decision
-from barnabas.metadata.delta import MetadataDelta
-from barnabas.metadata.image import MetadataImage, Provenance
-from barnabas.metadata.snapshot import BATCH_LIMIT
-from barnabas.metadata.steps import Pace, Steps, finish, paced
-from barnabas.ports import Clock, Executor, Random
-from barnabas.raft.effects import BecameLeader, LeaderChanged, Send
-from barnabas.raft.events import LogDurable, ResignAsked, Started
-from barnabas.raft.node import QuorumNode, QuorumSettings
-from barnabas.raft.types import NO_NODE, Endpoint, ReplicaKey, Voter, VoterSet
-from barnabas.records.batch import read_header
+from barnabas.log.files import MIN_LIMIT, FilePool
+from barnabas.metadata.controller.decision import Deciding
+from barnabas.metadata.controller.feature_updates import Quorum
+from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.steps import Pace
+from barnabas.ports import Ports
+from barnabas.raft.effects import (
+    Append,
+    BecameLeader,
+    DownloadSnapshot,
+    HighWatermark,
+    InstallSnapshot,
+    LeaderChanged,
+    Send,
+    Truncate,
+)
+from barnabas.raft.election import ElectionState
+from barnabas.raft.events import LogDurable, ResignAsked, SnapshotDownloaded, Started, VotersChanged
+from barnabas.raft.node import QuorumNode
+from barnabas.raft.roles import Leader
+from barnabas.raft.types import NO_NODE, Endpoint, OffsetAndEpoch, VoterSet
+from barnabas.records.batch import BatchHeader, read_header
 from barnabas.records.control import ControlType, build_control
+from barnabas.replication.fold import Activation, MetadataFold, storage_error
+from barnabas.replication.local_log import LocalLog
 from barnabas.replication.membership import Membership
-from barnabas.replication.metadata_batch import prepare_batch
 from barnabas.replication.metadata_files import write_quorum_state
-from barnabas.replication.metadata_load import LoadedLog, load_metadata
-from barnabas.replication.metadata_reads import MetadataReads, QuorumLogView
+from barnabas.replication.metadata_load import LoadedLog, MetadataDamaged, load_metadata, read_image
+from barnabas.replication.metadata_reads import MetadataReads
+from barnabas.replication.quorum_client import QuorumClient
 from barnabas.replication.quorum_driver import QuorumDriver
-from barnabas.replication.snapshot_writer import SnapshotWriter
-from barnabas.replication.snapshotter import SnapshotSettings
+from barnabas.replication.quorum_fetcher import QuorumFetcher
+from barnabas.replication.quorum_settings import MetadataLogSettings
 from barnabas.replication.store import ActiveController, Publisher
+from barnabas.replication.voter_changes import VoterChanges, check_named
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
-from barnabas.wire.messages.kraft_version_record import KRaftVersionRecord
 from barnabas.wire.messages.leader_change_message import LeaderChangeMessage
 from barnabas.wire.messages.leader_change_message import Voter as ChangeVoter
 
+log = logging.getLogger("barnabas.quorum")
+
 T = TypeVar("T")
-ControlMessages = Sequence[tuple[ControlType, Message]]
 
-SEGMENT_BYTES = 1 << 30
-SEGMENT_MS = 604_800_000
-
-
-class MetadataLogSettings(NamedTuple):
-    """`directory` is the path of `__cluster_metadata-0`.
-
-    `voters`: controller.quorum.voters, in force as long as the log names none itself. `bootstrap`:
-    the records of bootstrap.checkpoint. `default_min_isr`: static min.insync.replicas. `clean`:
-    the log directory was stopped cleanly.
-    """
-
-    directory: str
-    quorum: QuorumSettings
-    voters: VoterSet
-    bootstrap: Sequence[Message]
-    default_min_isr: int = 1
-    clean: bool = False
-    segment_bytes: int = SEGMENT_BYTES
-    segment_ms: int = SEGMENT_MS
-    snapshots: SnapshotSettings = SnapshotSettings()
-
-    @classmethod
-    def single(
-        cls, directory: str, node_id: int, directory_id: bytes, cluster_id: str
-    ) -> MetadataLogSettings:
-        """A quorum of one: this node."""
-        own = ReplicaKey(node_id, directory_id)
-        return cls(
-            directory,
-            QuorumSettings(own, cluster_id),
-            VoterSet({node_id: Voter(ReplicaKey(node_id))}),
-            bootstrap_records(),
-        )
-
-    def log_config(self) -> LogConfig:
-        """Always synced, never deleted but by snapshots."""
-        return LogConfig(
-            segment_bytes=self.segment_bytes,
-            segment_ms=self.segment_ms,
-            retention_ms=-1,
-            retention_bytes=-1,
-            max_message_bytes=BATCH_LIMIT,
-            ack_mode="synced",
-        )
-
-
-class _Commit:
-    """A batch that waits for the high watermark to reach `end_offset`."""
-
-    __slots__ = ("control", "delta", "done", "end_offset", "image", "nbytes", "whole")
-
-    def __init__(
-        self,
-        end_offset: int,
-        image: MetadataImage,
-        delta: MetadataDelta | None,
-        nbytes: int,
-        *,
-        whole: bool,
-        control: ControlMessages = (),
-    ) -> None:
-        self.control = control
-        self.end_offset = end_offset
-        self.image = image
-        self.delta = delta
-        self.nbytes = nbytes
-        self.whole = whole
-        """Whether no metadata transaction is open at its end, so that it may become a snapshot."""
-        self.done: asyncio.Future[None] | None = None
-
-    def wait(self) -> asyncio.Future[None]:
-        """Done when it is committed and published."""
-        if self.done is None:
-            self.done = asyncio.get_running_loop().create_future()
-        return self.done
+DRAIN_S = 0.5
+"""How long a leader that resigns waits for its last records to be committed."""
 
 
 class MetadataLog:
-    """See the module. `writer` and `pool` are the node's; a failed directory must be reported
-    with `fail`. `on_failed(error)` hears once when the metadata log cannot go on.
-    """
+    """See the module. `on_failed(error)` hears once when the metadata log cannot go on."""
 
     def __init__(
         self,
         settings: MetadataLogSettings,
-        *,
-        clock: Clock,
-        random: Random,
-        executor: Executor,
-        pool: FilePool,
-        writer: LogWriter,
+        ports: Ports,
+        connector: Connector,
         on_failed: Callable[[BaseException], None],
     ) -> None:
         self.settings = settings
-        self._clock = clock
-        self._random = random
-        self._executor = executor
-        self._pool = pool
-        self._writer = writer
+        self.controller = ActiveController()
+        self.admit: Callable[[MetadataImage, MetadataImage], None] = lambda _old, _new: None
+        self._ports = ports
+        self._clock = ports.clock
+        self._connector = connector
         self._on_failed = on_failed
+        self._executor = ports.executor.dedicated()
         self._publishers: list[Publisher] = []
         self._watchers: list[Callable[[ActiveController], None]] = []
-        self._endpoints: tuple[Endpoint, ...] = ()
-        self.controller = ActiveController()
-        self._progress: list[Callable[[], None]] = []
-        self._pending_image = self._image = MetadataImage.empty()
-        self._waiting: deque[_Commit] = deque()
+        self._endpoints = settings.quorum.endpoints
+        self._leader = LeaderChanged(NO_NODE, 0, ())
+        self._changed = asyncio.Event()
+        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._rewriting: asyncio.Task[None] | None = None
+        self._downloaded: tuple[bytearray, MetadataImage, Membership] | None = None
         self._error: BaseException | None = None
-        self._leader_id = NO_NODE
-        self._activated: asyncio.Future[None] | None = None
-        self._stopping = False
-        self._opened = False
-        self._deciding = asyncio.Lock()
-        self.admit: Callable[[MetadataImage, MetadataImage], None] = lambda _old, _new: None
-        """Sees what a decision would make of the image, and may refuse it with a KafkaError."""
+        self._opened = self._stopped = False
 
     # State
 
     @property
     def image(self) -> MetadataImage:
         """The committed image, as published."""
-        return self._image
-
-    @property
-    def high_watermark(self) -> int:
-        """End of what is committed; 0 before anything is."""
-        return self._log.high_watermark
-
-    @property
-    def end_offset(self) -> int:
-        """End of what is appended."""
-        return self._log.end_offset
-
-    @property
-    def leader_id(self) -> int:
-        """The active controller, -1 when not known."""
-        return self._leader_id
-
-    @property
-    def leader_epoch(self) -> int:
-        """The quorum's epoch."""
-        return self._driver.node.epoch
-
-    @property
-    def kraft_version(self) -> int:
-        """Finalised kraft.version: 1 when the log names the voters, else 0."""
-        return self._membership.kraft_version
-
-    @property
-    def appended_kraft_version(self) -> int:
-        """kraft.version once everything appended is committed: what decisions go by."""
-        for commit in reversed(self._waiting):
-            for _, message in commit.control:
-                if isinstance(message, KRaftVersionRecord):
-                    return message.kraft_version
-        return self._membership.kraft_version
-
-    def subscribe(self, publisher: Publisher) -> None:
-        """Call `publisher(old, new, delta)` for each committed change, in order, before the
-        request that caused it is answered. Subscribe before `start`; a publisher must not raise.
-        """
-        self._publishers.append(publisher)
+        return self._fold.image if self._opened else MetadataImage.empty()
 
     @property
     def active(self) -> bool:
         """Whether this node is the active controller."""
-        return self.controller.node_id == self.settings.quorum.own.id
+        return self._opened and self._fold.active
+
+    @property
+    def high_watermark(self) -> int:
+        """End of what this node knows to be committed."""
+        return self._local.log.high_watermark if self._opened else 0
+
+    @property
+    def end_offset(self) -> int:
+        """End of what is appended."""
+        return self._local.end_offset if self._opened else 0
+
+    @property
+    def leader_id(self) -> int:
+        """The quorum's leader, -1 when not known."""
+        return self._leader.leader_id
+
+    @property
+    def leader_epoch(self) -> int:
+        """The quorum's epoch."""
+        return self._leader.epoch
+
+    @property
+    def voters(self) -> VoterSet:
+        """The voters in force."""
+        return self._node.voters if self._opened else self.settings.voters
+
+    @property
+    def state(self) -> str:
+        """This node's role in the quorum, in the words of Kafka's metric `current-state`."""
+        if not self._opened:
+            return "unattached"
+        name = type(self._node.role).__name__.lower()
+        return "observer" if name == "follower" and not self._node.is_voter else name
+
+    @property
+    def kraft_version(self) -> int:
+        """Finalised kraft.version: 1 when the log names the voters, else 0."""
+        return self._local.history.below(self.high_watermark).kraft_version if self._opened else 0
+
+    def upgrade_view(self) -> Quorum:
+        """What a decision on kraft.version goes by."""
+        return Quorum(self._local.history.latest.kraft_version, self.voter_changes.named_voters())
+
+    def subscribe(self, publisher: Publisher) -> None:
+        """See `MetadataStore`."""
+        self._publishers.append(publisher)
 
     def on_controller_change(self, callback: Callable[[ActiveController], None]) -> None:
-        """Call `callback` whenever `controller` has changed."""
+        """See `MetadataStore`."""
         self._watchers.append(callback)
 
     def advertise(self, endpoints: Sequence[Endpoint]) -> None:
-        """Say where other nodes reach this node's controller listeners."""
-        self._endpoints = tuple(endpoints)
-
-    async def caught_up(self) -> None:
-        """Return once the image holds all that is committed."""
-        if self._activated is not None:
-            await self._activated
-
-    async def resign(self) -> None:
-        """The only voter has nobody to hand over to."""
-
-    def on_progress(self, callback: Callable[[], None]) -> None:
-        """Call `callback` when a parked fetch may have more to get: records or high watermark."""
-        self._progress.append(callback)
+        """See `MetadataStore`."""
+        listener = self.settings.network.listener
+        self._endpoints = tuple(sorted(endpoints, key=lambda e: e.listener != listener))
+        if self._opened:
+            self._node.settings = self._node.settings._replace(endpoints=self._endpoints)
+            self.voter_changes.wake()
 
     # Life
 
     async def start(self) -> None:
-        """Open the log, lead (as the sole voter), write the first records of a new cluster.
-
-        Returns when the first image is published. Raises MetadataError, QuorumError, LogDamaged,
-        StorageError, OSError.
-        """
-        config = self.settings.log_config()
-        loaded = await self._executor.run(
-            lambda: load_metadata(
+        """See `MetadataStore`. Raises MetadataError, QuorumError, LogDamaged, StorageError, OSError."""
+        pool = FilePool(self._ports.disk, MIN_LIMIT)
+        loaded = await self._executor.run(lambda: load_metadata(self.settings, pool, self._ports))
+        if loaded.damage:
+            log.warning(
+                "the metadata log in %s is damaged: %s. This node fetches it again from the leader "
+                "and does not vote until it has caught up.",
                 self.settings.directory,
-                config,
-                pool=self._pool,
-                now_ms=self._clock.wall_ms,
-                pick_jitter=self._random.below,
-                clean=self.settings.clean,
+                loaded.damage,
             )
-        )
-        self._take_over(loaded)
-        self._activated = asyncio.get_running_loop().create_future()
+        self._assemble(loaded)
         self._driver.feed(Started(loaded.election, self._clock.wall_ms()))
-        await self._activated
+        self._spawn(self._fetcher.run())
+        if self.settings.controller:
+            self._spawn(self.voter_changes.keep_own_entry())
+        if self._node.voters.is_only(self._node.own) and isinstance(self._node.role, Leader):
+            while not self.active and self._error is None and not self._stopped:
+                await self._change()
+            await self.caught_up()
 
-    async def stop(self) -> None:
-        """Resign, make everything durable and leave the directory as after a clean stop."""
-        self._stopping = True
-        if not self._opened:
-            return
-        self._driver.feed(ResignAsked())
-        self._driver.stop()
-        await self._snapshot_writer.stop()
-        if self._error is None:
-            await self._flushed()
-            settling = Flush(self._log, closing=True)
-            if settling.needed:
-                await self._executor.run(lambda: settle_together(self._pool.disk, [settling]))
-                settling.done()
-        self._fail_waiting(StorageError("the metadata log was stopped"))
-
-    def fail(self, error: BaseException) -> None:
-        """The log's directory failed, or its rules are broken: nothing is accepted any more."""
-        if self._error is not None:
-            return
-        self._error = error
-        if self._opened:
-            if isinstance(error, OSError):
-                self._log.fail(error)
-            self._driver.stop()
-            self._fail_waiting(error)
-        self._on_failed(error)
-
-    # Commands
+    async def caught_up(self) -> None:
+        """See `MetadataStore`."""
+        await self._fold.caught_up()
 
     async def submit(
         self,
@@ -299,228 +196,256 @@ class MetadataLog:
         *,
         urgent: bool = False,
     ) -> T:
-        """Decide on everything appended so far, append, and reply when that is committed and
-        published. A large change is worked out at `pace`; later decisions wait meanwhile.
-
-        A decision without records waits only for what it was decided on. Raises what `decide`
-        raises (KafkaError), KafkaError NOT_CONTROLLER, POLICY_VIOLATION for a batch over 8 MiB,
-        StorageError when the directory fails before the commit.
-        """
-        async with self._deciding:
-            response = await paced(self._decide(decide), None if urgent else pace)
-        if self._waiting:
-            # Without records, too: what it was decided on is not committed yet, and who is told
-            # must not see it undone. Shielded: others may wait for the same batch.
-            await asyncio.shield(self._waiting[-1].wait())
-        return response
-
-    def _decide(self, decide: Callable[[MetadataImage], Deciding[T]]) -> Steps[T]:
-        self._check_leading()
-        epoch = self.leader_epoch
-        made = decide(self._pending_image)
-        decision = made if isinstance(made, Decision) else (yield from made)
-        records = decision.records
-        step = len(records) if decision.atomic else MAX_RECORDS_PER_BATCH
-        self._check_leading(epoch)
-        if decision.control:
-            self._append_control(decision.control)
-        for start in range(0, len(records), step or 1):
-            prepared = yield from self._prepare(records[start : start + step])
-            self._check_leading(epoch)
-            self.admit(self._pending_image, prepared[1])
-            self._append_batch(*prepared)
-        return decision.response
-
-    def _check_leading(self, epoch: int | None = None) -> None:
-        if self._error is not None:
-            raise StorageError(f"the metadata log failed: {self._error}")
-        deposed = epoch is not None and epoch != self.leader_epoch
-        if self._stopping or deposed or self._leader_id != self.settings.quorum.own.id:
+        """See `MetadataStore`. A batch over 8 MiB is a POLICY_VIOLATION."""
+        if not self._opened or self._stopped:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
+        return await self._fold.submit(decide, pace, urgent=urgent)
 
-    def _prepare(
-        self, records: Sequence[Message]
-    ) -> Steps[tuple[bytearray, MetadataImage, MetadataDelta]]:
-        return prepare_batch(
-            records,
-            self._pending_image,
-            self._transaction,
-            offset=self._log.end_offset,
-            epoch=self.leader_epoch,
-            now_ms=self._clock.wall_ms(),
+    async def resign(self) -> None:
+        """See `MetadataStore`."""
+        if not self._opened or self._node.retired or self.voters.is_only(self._node.own):
+            return
+        self._node.retired = True
+        # Then a follower's log is as long as this one, and it gets this node's vote.
+        with suppress(TimeoutError, KafkaError, StorageError):
+            async with asyncio.timeout(DRAIN_S):
+                await self._fold.settled()
+        led = isinstance(self._node.role, Leader)
+        self._driver.feed(ResignAsked())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.settings.quorum.election_timeout_ms / 1000):
+                while led and self._error is None and self.leader_id in (NO_NODE, self._node.own.id):
+                    await self._change()
+
+    async def stop(self) -> None:
+        """Resign, make everything durable and leave the directory as after a clean stop."""
+        if self._stopped or not self._opened:
+            return
+        await self.resign()
+        self._stopped = True
+        self._halt(StorageError("the metadata log was stopped"))
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._driver.drained()
+        await self._local.close()
+
+    def fail(self, error: BaseException) -> None:
+        """The log's directory failed, or its rules are broken: nothing is accepted any more."""
+        if self._error is not None:
+            return
+        self._error = error
+        if self._opened:
+            self._halt(storage_error(error))
+            if isinstance(error, OSError):
+                self._local.log.fail(error)
+        self._on_failed(error)
+
+    def _assemble(self, loaded: LoadedLog) -> None:
+        settings, network = self.settings, self.settings.network
+        local = self._local = LocalLog(loaded, settings.snapshots, self._ports, self._executor, self.fail)
+        self._static = loaded.static_voters
+        self._membership = local.history.latest
+        quorum = settings.quorum._replace(endpoints=self._endpoints)
+        self._node = QuorumNode(quorum, self._membership.voters(self._static), local)
+        self._node.retired = not settings.controller
+        driver = self._driver = QuorumDriver(
+            self._node,
+            self,
+            self._store,
+            clock=self._clock,
+            random=self._ports.random,
+            executor=self._executor,
         )
-
-    def _append_control(self, messages: ControlMessages) -> None:
-        now, offset = self._clock.wall_ms(), self._log.end_offset
-        batch = build_control(messages, now, base_offset=offset, leader_epoch=self.leader_epoch)
-        last = Provenance(offset + len(messages) - 1, self.leader_epoch, now)
-        self._append_batch(batch, self._pending_image._replace(provenance=last), None, messages)
-
-    def _append_batch(
-        self,
-        batch: bytearray,
-        image: MetadataImage,
-        delta: MetadataDelta | None,
-        control: ControlMessages = (),
-    ) -> None:
-        header = read_header(batch)
-        self._log.append(batch, header)
-        self._pending_image = image
-        whole = not self._transaction.open
-        self._waiting.append(
-            _Commit(header.next_offset, image, delta, len(batch), whole=whole, control=control)
+        activation = Activation(loaded.bootstrap or settings.bootstrap, settings.default_min_isr)
+        fold = self._fold = MetadataFold(self, activation, self._clock)
+        fold.publishers = self._publishers
+        fold.load(loaded.image)
+        for batch, header in loaded.tail:
+            fold.appended(batch, header)
+        self.reads = MetadataReads(driver, local, self._ports)
+        self.voter_changes = VoterChanges(driver, fold, local.history, self._connector, network)
+        self._client = QuorumClient(driver, self._connector, network, self._spawn)
+        self._fetcher = QuorumFetcher(
+            driver, self._connector, network, flush=local.flush, install=self._offer_snapshot
         )
+        local.log.on_progress = self._log_progress
+        self._opened = True
 
-    # Quorum
+    def _halt(self, error: Exception) -> None:
+        self._driver.stop()
+        self._fold.close(error)
+        self.reads.close()
+        for task in self._tasks:
+            if task is not self._rewriting:
+                task.cancel()
+        self._client.close()
+        self._fetcher.close()
+        self._changed.set()
+
+    # What the quorum asks for (`QuorumSink`)
 
     def became_leader(self, effect: BecameLeader) -> None:
-        """Open the epoch in the log; then the records of an activation."""
-        log = self._log
-        log.begin_epoch(effect.epoch, log.end_offset)
+        """Open the epoch in the log."""
         change = LeaderChangeMessage(
-            leader_id=self.settings.quorum.own.id,
+            leader_id=self._node.own.id,
             voters=[ChangeVoter(voter_id=v) for v in effect.voters],
             granting_voters=[ChangeVoter(voter_id=v) for v in effect.granting],
         )
         messages: list[tuple[ControlType, Message]] = [(ControlType.LEADER_CHANGE, change)]
-        membership = self._membership
-        if membership.record is not None and membership.offset < 0:
-            # So far only the bootstrap snapshot of this one node knows the voters.
-            version = KRaftVersionRecord(kraft_version=membership.kraft_version)
-            messages.append((ControlType.KRAFT_VERSION, version))
-            messages.append((ControlType.KRAFT_VOTERS, membership.record))
-        self._append_control(messages)
-        batches = activation_records(
-            self._pending_image,
-            self.settings.bootstrap,
-            default_min_isr=self.settings.default_min_isr,
-            open_transaction=self._transaction.open,
+        if self._membership.offset < 0:
+            # So far only the bootstrap snapshot knows the voters, and that is never fetched.
+            messages += self._membership.control_records()
+        batch = build_control(
+            messages, self._clock.wall_ms(), base_offset=self.end_offset, leader_epoch=effect.epoch
         )
-        for records in batches:
-            self._append_batch(*finish(self._prepare(records)))
+        self.append(Append([(bytes(batch), read_header(batch))]))
+        self._fold.lead(effect.epoch)
 
     def leader_changed(self, effect: LeaderChanged) -> None:
         """Another leader, or none known."""
-        self._leader_id = effect.leader_id
+        former, self._leader = self._leader, effect
+        if (former.leader_id, former.epoch) != (effect.leader_id, effect.epoch):
+            self._fold.step_down()
+            self._fetcher.leader_changed()
+            self.reads.wake()
+            if effect.leader_id >= 0 and len(self.voters.voters) > 1:
+                log.info("node %s leads the metadata quorum in epoch %s", *effect[:2])
+        self._announce()
 
-    def high_watermark_moved(self, offset: int) -> None:
-        """Publish what is committed now, oldest first, and answer who waited for it."""
-        self._log.high_watermark = offset
-        whole = False
-        while self._waiting and self._waiting[0].end_offset <= offset:
-            commit = self._waiting.popleft()
-            whole = commit.whole
-            if commit.control:
-                self._membership.take(commit.control, commit.end_offset - len(commit.control))
-                self._driver.node.name_voters(self._membership.voters(self.settings.voters))
-            old, self._image = self._image, commit.image
-            if commit.delta is not None:
-                for publish in self._publishers:
-                    publish(old, commit.image, commit.delta)
-            self._snapshot_writer.committed(commit.nbytes)
-            if commit.done is not None and not commit.done.done():
-                commit.done.set_result(None)
-        if whole:
-            self._snapshot_writer.maybe_start(self._image)
-        if not self._waiting and self._activated is not None and not self._activated.done():
-            self._activated.set_result(None)
-            self.controller = ActiveController(self._leader_id, self.leader_epoch)
-            for watcher in self._watchers:
-                watcher(self.controller)
-        self._tell_progress()
+    def high_watermark_moved(self, effect: HighWatermark) -> None:
+        """Apply and publish what is committed now."""
+        self._local.log.high_watermark = effect.offset
+        self._fold.publish_at(max(effect))
+        self._fold.committed(effect.offset)
+        self._checkpoint()
+        self.reads.wake()
 
     def send(self, effect: Send) -> None:
-        """A quorum of one has nobody to send to."""
-        raise AssertionError(f"request to voter {effect.node_id} in a quorum of one")
+        """Send a request to another voter."""
+        self._client.send(effect)
+
+    def append(self, effect: Append) -> None:
+        """Append batches that the fold has not made."""
+        for batch, header in effect.batches:
+            self._local.append(batch, header)
+            self._fold.appended(batch, header)
+        self._note_voters()
+
+    def download(self, effect: DownloadSnapshot) -> None:
+        """The fetch loop goes on with this snapshot."""
+        self._fetcher.offered = effect.snapshot
+
+    def rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:
+        """Cut or replace the log."""
+        self._rewriting = self._spawn(self._rewrite(effect, done))
 
     def quorum_failed(self, error: BaseException) -> None:
         """quorum-state cannot be written, or the rules are broken."""
         self.fail(error)
 
+    # What the fold asks for (`FoldOwner`)
+
+    def append_own(self, batch: bytearray, header: BatchHeader) -> None:
+        """Append a batch of the active controller."""
+        role = self._node.role
+        if not isinstance(role, Leader) or role.epoch != header.leader_epoch:
+            raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
+        if header.is_control:
+            check_named(batch)
+        self._local.append(batch, header)
+        self._note_voters()
+
+    def applied(self, image: MetadataImage, nbytes: int, *, whole: bool) -> None:
+        """A snapshot may be due."""
+        self._local.snapshot_writer.committed(nbytes)
+        if whole:
+            self._local.snapshot_writer.maybe_start(image)
+
+    def activated(self) -> None:
+        """This node is the active controller now."""
+        self._announce()
+
     # Internals
 
-    def _take_over(self, loaded: LoadedLog) -> None:
-        settings = self.settings
-        log = self._log = loaded.log
-        self._membership: Membership = loaded.membership
-        self._transaction = loaded.transaction
-        voters = loaded.membership.voters(settings.voters)
-        if not voters.is_only(settings.quorum.own):
-            raise KafkaError(
-                ErrorCode.UNSUPPORTED_VERSION,
-                f"The metadata quorum has the voters {sorted(voters.voters)}; a quorum of more "
-                "than this one node is not supported.",
-            )
-        self._snapshot_writer = SnapshotWriter(
-            log,
-            settings.snapshots,
-            loaded,
-            clock=self._clock,
-            random=self._random,
-            executor=self._executor,
-            disk=self._pool.disk,
-            writer=self._writer,
-            on_error=self.fail,
-        )
-        node = QuorumNode(
-            settings.quorum, voters, QuorumLogView(log, self._snapshot_writer.snapshots)
-        )
-        membership = loaded.membership
-        disk, directory = self._pool.disk, settings.directory
-        self._driver = QuorumDriver(
-            node,
-            self,
-            lambda election: write_quorum_state(
-                disk, directory, election, membership.kraft_version, voters.voters
-            ),
-            clock=self._clock,
-            random=self._random,
-            executor=self._executor,
-        )
-        self.reads = MetadataReads(
-            self._driver, log, self._snapshot_writer.snapshots, self._clock, self._executor, disk
-        )
-        log.mark_dirty = self._writer.dirty
-        log.on_progress = self._log_progress
-        self._opened = True
-        self._pending_image = loaded.image
-        if loaded.image.provenance.offset >= 0:
-            whole = not loaded.transaction.open
-            self._waiting.append(
-                _Commit(log.end_offset, loaded.image, loaded.delta, 0, whole=whole)
-            )
+    def _announce(self) -> None:
+        leader_id, epoch, endpoints = self._leader
+        if leader_id == self._node.own.id and not self.active:
+            leader_id = NO_NODE
+        endpoint = self.settings.network.endpoint(endpoints) if leader_id >= 0 else None
+        if endpoint is None and not self.active:
+            leader_id = NO_NODE
+        former, self.controller = self.controller, ActiveController(leader_id, epoch, endpoint)
+        self._changed.set()
+        self.voter_changes.wake()
+        if former != self.controller:
+            for watcher in list(self._watchers):
+                watcher(self.controller)
+
+    async def _change(self) -> None:
+        self._changed.clear()
+        await self._changed.wait()
+
+    def _note_voters(self) -> None:
+        latest = self._local.history.latest
+        if latest is not self._membership:
+            self._membership = latest
+            self._driver.feed_first(VotersChanged(latest.voters(self._static), latest.offset))
+            self.voter_changes.wake()
+
+    async def _offer_snapshot(
+        self, epoch: int, log_end: OffsetAndEpoch, snapshot: OffsetAndEpoch, data: bytearray
+    ) -> None:
+        try:
+            image, members = await self._ports.executor.run(lambda: read_image(data, snapshot))
+        except MetadataDamaged as error:
+            log.debug("the leader's snapshot is damaged: %s", error)
+            return
+        self._downloaded = (data, image, members)
+        self._driver.feed(SnapshotDownloaded(epoch, log_end, snapshot))
+        while self._driver.busy:
+            await self._driver.changed()
+        self._downloaded = None
+
+    async def _rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:
+        try:
+            if isinstance(effect, Truncate):
+                await self._local.truncate(effect.offset)
+                self._fold.truncated(self.end_offset)
+            else:
+                assert self._downloaded is not None
+                data, image, members = self._downloaded
+                await self._local.install(effect.snapshot, data, members)
+                self._fold.load(image)
+            self._driver.feed_first(LogDurable(self.end_offset, self._clock.wall_ms()))
+            self._note_voters()
+        except Exception as error:
+            self.fail(error)
+        done()
+
+    def _store(self, election: ElectionState) -> None:
+        kraft_version, disk = self._membership.kraft_version, self._ports.disk
+        write_quorum_state(disk, self.settings.directory, election, kraft_version, self._static.voters)
 
     def _log_progress(self) -> None:
-        if self._log.offline is not None:
-            self.fail(self._log.offline)
+        own = self._local.log
+        if own.offline is not None:
+            self.fail(own.offline)
             return
-        self._driver.feed(LogDurable(self._log.durable_offset, self._clock.wall_ms()))
-        self._tell_progress()
+        if not own.blocked:
+            self._driver.feed(LogDurable(own.durable_offset, self._clock.wall_ms()))
+        self._checkpoint()
+        self.reads.wake()
 
-    def _tell_progress(self) -> None:
-        for callback in self._progress:
-            callback()
+    def _checkpoint(self) -> None:
+        if not self._stopped and not self.voters.is_only(self._node.own):
+            self._local.checkpoint_soon()
 
-    def _flushed(self) -> asyncio.Future[None]:
-        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks[task] = None
+        task.add_done_callback(self._task_done)
+        return task
 
-        def done(error: StorageError | None) -> None:
-            if error is not None:
-                future.set_exception(error)
-            else:
-                future.set_result(None)
-
-        self._writer.flush(self._log, done)
-        return future
-
-    def _fail_waiting(self, error: BaseException) -> None:
-        failure = error
-        if not isinstance(error, KafkaError):
-            failure = StorageError(f"the metadata log failed: {error}")
-            failure.__cause__ = error
-        waiting: list[asyncio.Future[Any] | None] = [commit.done for commit in self._waiting]
-        self._waiting.clear()
-        for future in (*waiting, self._activated):
-            if future is not None and not future.done():
-                future.set_exception(failure)
-                future.exception()  # who waited may be gone: then nobody has to hear it
+    def _task_done(self, task: asyncio.Task[None]) -> None:
+        del self._tasks[task]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.fail(error)

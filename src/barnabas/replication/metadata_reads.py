@@ -8,11 +8,14 @@ from typing import NamedTuple
 
 from barnabas.log.log import Log
 from barnabas.log.read import ColdRead, read
-from barnabas.ports import Clock, Disk, Executor
+from barnabas.ports import Ports
 from barnabas.raft.effects import FetchVerdict
 from barnabas.raft.events import Event, FetchAsked, SnapshotFetched
 from barnabas.raft.fetching import BOOTSTRAP_SNAPSHOT, leader_error
 from barnabas.raft.leader import ReplicaProgress
+from barnabas.raft.messages import LeaderView
+from barnabas.log.errors import LogDamaged, OffsetOutOfRange
+from barnabas.replication.local_log import LocalLog
 from barnabas.raft.roles import Leader
 from barnabas.raft.types import (
     METADATA_PARTITION,
@@ -23,7 +26,7 @@ from barnabas.raft.types import (
 )
 from barnabas.replication.metadata_files import SnapshotFile, read_snapshot_slice
 from barnabas.replication.quorum_driver import QuorumDriver
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages import (
     describe_quorum_response,
@@ -36,82 +39,66 @@ from barnabas.wire.messages import (
 MAX_READ_BYTES = 8 << 20
 
 
-class QuorumLogView:
-    """The metadata log as the quorum's `LogView`."""
-
-    def __init__(self, log: Log, snapshots: list[SnapshotFile]) -> None:
-        self._log = log
-        self._snapshots = snapshots
-
-    @property
-    def start_offset(self) -> int:
-        """First offset that is still there."""
-        return self._log.log_start_offset
-
-    @property
-    def end_offset(self) -> int:
-        """Next offset to be written."""
-        return self._log.end_offset
-
-    @property
-    def last_epoch(self) -> int:
-        """Epoch of the last record, or of the snapshot below an empty log."""
-        if self._log.latest_epoch >= 0:
-            return self._log.latest_epoch
-        latest = self.latest_snapshot
-        return 0 if latest is None else latest.epoch
-
-    @property
-    def earliest_snapshot(self) -> OffsetAndEpoch | None:
-        """Oldest snapshot."""
-        return self._snapshots[0].id if self._snapshots else None
-
-    @property
-    def latest_snapshot(self) -> OffsetAndEpoch | None:
-        """Newest snapshot."""
-        return self._snapshots[-1].id if self._snapshots else None
-
-    def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends, and that epoch."""
-        earliest = self.earliest_snapshot
-        found, end = self._log.epochs.end_offset_for(epoch, self._log.end_offset)
-        if found < 0:
-            return OffsetAndEpoch(self._log.end_offset, self.last_epoch)
-        if earliest is not None and end == earliest.offset and found == epoch:
-            return earliest
-        return OffsetAndEpoch(end, found)
-
-
 class FetchAnswer(NamedTuple):
     """The answer for the metadata partition; the verdict tells leader and endpoints.
 
-    `parkable`: nothing to send yet. Wait for `MetadataLog.on_progress` or max.wait, then ask
+    `parkable`: nothing to send yet. Wait for `MetadataReads.watch` or max.wait, then ask
     again; the answer at hand is right if nothing comes.
     """
 
     partition: fetch_response.PartitionData
     verdict: FetchVerdict
     parkable: bool
+    progress: tuple[int, ...] = ()
 
 
 class MetadataReads:
     """Answers from the leader's log. Made by `MetadataLog`."""
 
-    def __init__(
-        self,
-        driver: QuorumDriver,
-        log: Log,
-        snapshots: list[SnapshotFile],
-        clock: Clock,
-        executor: Executor,
-        disk: Disk,
-    ) -> None:
+    def __init__(self, driver: QuorumDriver, local: LocalLog, ports: Ports) -> None:
         self._driver = driver
-        self._log = log
-        self._snapshots = snapshots
-        self._clock = clock
-        self._executor = executor
-        self._disk = disk
+        self._log = local.log
+        self._snapshots = local.snapshots
+        self._clock = ports.clock
+        self._executor = ports.executor
+        self._disk = ports.disk
+        self._parked: dict[Callable[[], None], tuple[int, ...]] = {}
+        self._asking: dict[asyncio.Future[Message | FetchVerdict], None] = {}
+        self._closed = False
+
+    def watch(self, answer: FetchAnswer, wake: Callable[[], None]) -> None:
+        """Call `wake` once, as soon as there is more to say than the parkable `answer`."""
+        if self._closed or answer.progress != self._progress():
+            wake()
+        else:
+            self._parked[wake] = answer.progress
+
+    def unwatch(self, wake: Callable[[], None]) -> None:
+        """Forget `wake`; harmless after it was called."""
+        self._parked.pop(wake, None)
+
+    def wake(self) -> None:
+        """The log, the high watermark or the leader may have changed."""
+        progress = self._progress() if self._parked else ()
+        for wake in [w for w, seen in self._parked.items() if self._closed or seen != progress]:
+            del self._parked[wake]
+            wake()
+
+    def close(self) -> None:
+        """Refuse all requests from now on, those that wait included."""
+        self._closed = True
+        self.wake()
+        for future in list(self._asking):
+            if not future.done():
+                future.set_exception(KafkaError(ErrorCode.BROKER_NOT_AVAILABLE))
+
+    def leader(self) -> LeaderView:
+        """What answers say about the leader."""
+        return self._driver.node.leader_view()
+
+    def _progress(self) -> tuple[int, ...]:
+        node = self._driver.node
+        return (self._log.written_offset, node.high_watermark, node.epoch, self._log.replaced)
 
     async def fetch(
         self, replica: ReplicaKey, request: fetch_request.FetchPartition, max_bytes: int
@@ -119,8 +106,9 @@ class MetadataReads:
         """Answer one Fetch of the metadata partition (KIP-595).
 
         `max_bytes` bounds the records, but a first batch comes whole; negative means -1. Raises
-        StorageError, OSError.
+        KafkaError, StorageError, OSError.
         """
+        progress = self._progress()
         verdict = await self._ask(
             lambda token: FetchAsked(
                 token,
@@ -150,14 +138,14 @@ class MetadataReads:
             partition.snapshot_id.end_offset = verdict.snapshot.offset
             partition.snapshot_id.epoch = verdict.snapshot.epoch
         else:
-            partition.records = await self._read(request.fetch_offset, max_bytes)
+            partition.records = await self._read(request.fetch_offset, max_bytes, verdict)
         parkable = (
             verdict.readable
             and not partition.records
             # From version 18 a replica says what high watermark it knows (KIP-1166).
             and request.high_watermark >= verdict.high_watermark
         )
-        return FetchAnswer(partition, verdict, parkable)
+        return FetchAnswer(partition, verdict, parkable, progress)
 
     async def fetch_snapshot(
         self,
@@ -184,9 +172,13 @@ class MetadataReads:
             return answer
         limit = min(max(max_bytes, 0), MAX_READ_BYTES)
         directory, position = self._log.path, request.position
-        answer.unaligned_records = await self._executor.run(
-            lambda: read_snapshot_slice(self._disk, directory, snapshot, position, limit)
-        )
+        try:
+            answer.unaligned_records = await self._executor.run(
+                lambda: read_snapshot_slice(self._disk, directory, snapshot, position, limit)
+            )
+        except FileNotFoundError:  # a newer one has replaced it meanwhile
+            answer.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
+            return answer
         answer.snapshot_id.end_offset = snapshot.offset
         answer.snapshot_id.epoch = snapshot.epoch
         answer.size = found.size
@@ -201,13 +193,8 @@ class MetadataReads:
         assert isinstance(response, Message)
         return response
 
-    def describe_quorum(
-        self, own_endpoints: Sequence[Endpoint]
-    ) -> describe_quorum_response.DescribeQuorumResponse:
-        """The answer to DescribeQuorum for the metadata partition, for all versions.
-
-        `own_endpoints`: where other voters reach this node.
-        """
+    def describe_quorum(self) -> describe_quorum_response.DescribeQuorumResponse:
+        """The answer to DescribeQuorum for the metadata partition, for all versions."""
         node = self._driver.node
         role = node.role
         partition = describe_quorum_response.PartitionData(partition_index=METADATA_PARTITION)
@@ -234,7 +221,7 @@ class MetadataReads:
                 listeners=[
                     describe_quorum_response.Listener(name=e.listener, host=e.host, port=e.port)
                     for e in (
-                        own_endpoints
+                        (node.settings.endpoints or node.own_endpoints)
                         if voter_id == node.own.id
                         else node.voters.endpoints(voter_id)
                     )
@@ -244,30 +231,41 @@ class MetadataReads:
         ]
         return response
 
-    async def _read(self, offset: int, max_bytes: int) -> bytes:
-        upper = self._log.written_offset
-        if offset >= upper:
+    async def _read(self, offset: int, max_bytes: int, verdict: FetchVerdict) -> bytes:
+        """Nothing once another epoch has begun: its leader may have had this log cut."""
+        node, upper = self._driver.node, self._log.written_offset
+        if offset >= upper or node.epoch != verdict.leader_epoch:
             return b""
-        limit = min(max_bytes, MAX_READ_BYTES)
-        result = read(self._log, offset, limit, upper, at_least_one=True)
-        if isinstance(result, ColdRead):
-            result = await result.run(self._executor)
-        return result.data
+        try:
+            result = read(self._log, offset, min(max_bytes, MAX_READ_BYTES), upper, at_least_one=True)
+            if isinstance(result, ColdRead):
+                result = await result.run(self._executor)
+        except (OSError, LogDamaged, OffsetOutOfRange):
+            if node.epoch == verdict.leader_epoch and offset >= self._log.log_start_offset:
+                raise
+            return b""
+        return result.data if node.epoch == verdict.leader_epoch else b""
 
     async def _ask(self, make_event: Callable[[int], Event]) -> FetchVerdict:
         verdict = await self._asked(make_event)
         assert isinstance(verdict, FetchVerdict)
         return verdict
 
-    def _asked(self, make_event: Callable[[int], Event]) -> asyncio.Future[Message | FetchVerdict]:
+    async def _asked(self, make_event: Callable[[int], Event]) -> Message | FetchVerdict:
+        if self._closed:
+            raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE)
         future: asyncio.Future[Message | FetchVerdict] = asyncio.get_running_loop().create_future()
 
         def answered(answer: Message | FetchVerdict) -> None:
             if not future.done():
                 future.set_result(answer)
 
-        self._driver.ask(make_event, answered)
-        return future
+        self._asking[future] = None
+        try:
+            self._driver.ask(make_event, answered)
+            return await future
+        finally:
+            del self._asking[future]
 
 
 def _replica_state(

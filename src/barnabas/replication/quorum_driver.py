@@ -1,11 +1,12 @@
 """Carries out what a `QuorumNode` asks for, in order: timers, quorum-state, answers.
 
-Runs on the event loop. While quorum-state is being written everything behind it waits, new events
-too, because what follows may only happen once it is durable.
+Runs on the event loop. While quorum-state is being written or the log is being cut, everything behind
+it waits, new events too, because what follows may only happen once it is durable.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol, assert_never
@@ -13,7 +14,11 @@ from typing import Protocol, assert_never
 from barnabas.ports import Clock, Executor, Random
 from barnabas.ports import Timer as PortTimer
 from barnabas.raft.effects import (
+    Append,
     BecameLeader,
+    DownloadSnapshot,
+    InstallSnapshot,
+    Truncate,
     Effect,
     FetchVerdict,
     HighWatermark,
@@ -27,6 +32,7 @@ from barnabas.raft.effects import (
 from barnabas.raft.election import ElectionState
 from barnabas.raft.events import Event, Timer, TimerExpired
 from barnabas.raft.node import QuorumNode
+from barnabas.raft.roles import Leader
 from barnabas.wire.message import Message
 
 Answer = Callable[[Message | FetchVerdict], None]
@@ -41,11 +47,20 @@ class QuorumSink(Protocol):
     def leader_changed(self, effect: LeaderChanged) -> None:
         """Another leader, or none."""
 
-    def high_watermark_moved(self, offset: int) -> None:
+    def high_watermark_moved(self, effect: HighWatermark) -> None:
         """More is committed."""
 
     def send(self, effect: Send) -> None:
         """Send a request to another voter."""
+
+    def append(self, effect: Append) -> None:
+        """Append the leader's batches."""
+
+    def download(self, effect: DownloadSnapshot) -> None:
+        """Fetch a snapshot."""
+
+    def rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:
+        """Cut or replace the log; call `done` later, when that is durable."""
 
     def quorum_failed(self, error: BaseException) -> None:
         """quorum-state could not be written, or the quorum's rules are broken: stop."""
@@ -78,6 +93,29 @@ class QuorumDriver:
         self._storing = False
         self._pumping = False
         self._stopped = False
+        self._persisted: ElectionState | None = None
+        self._changed = asyncio.Event()
+
+    @property
+    def busy(self) -> bool:
+        """Whether the node's state is ahead of the disk, so that nobody may act on it yet."""
+        return self._storing
+
+    async def changed(self) -> None:
+        """Return after the node's role or its durable end has changed, or a write has ended."""
+        self._changed.clear()
+        await self._changed.wait()
+
+    async def drained(self) -> None:
+        """Return when nothing is being written."""
+        while self._storing:
+            await self.changed()
+
+    def feed_first(self, event: Event) -> None:
+        """Take an event before those that wait: they must not be judged without it."""
+        if not self._stopped:
+            self._events.appendleft(event)
+            self._pump()
 
     def feed(self, event: Event) -> None:
         """Take an event, now or when what came before is done."""
@@ -104,6 +142,7 @@ class QuorumDriver:
         if self._pumping:
             return
         self._pumping = True
+        role, durable = self.node.role, self.node.durable
         try:
             while not self._storing and (self._effects or self._events):
                 if not self._effects:
@@ -116,6 +155,8 @@ class QuorumDriver:
             self._sink.quorum_failed(error)
         finally:
             self._pumping = False
+        if self.node.role is not role or (self.node.durable != durable and not isinstance(role, Leader)):
+            self._changed.set()
 
     def _carry_out(self, effect: Effect) -> None:
         match effect:
@@ -138,16 +179,27 @@ class QuorumDriver:
             case LeaderChanged():
                 self._sink.leader_changed(effect)
             case HighWatermark():
-                self._sink.high_watermark_moved(effect.offset)
+                self._sink.high_watermark_moved(effect)
+            case Append():
+                self._sink.append(effect)
+            case DownloadSnapshot():
+                self._sink.download(effect)
+            case Truncate() | InstallSnapshot():
+                self._storing = True
+                self._sink.rewrite(effect, lambda: self._stored(None, None))
             case _:
                 assert_never(effect)
 
     def _persist(self, election: ElectionState) -> None:
+        if election == self._persisted:
+            return
+        self._persisted = election
         self._storing = True
         self._executor.submit(lambda: self._store(election), self._stored)
 
     def _stored(self, _: None, error: BaseException | None) -> None:
         self._storing = False
+        self._changed.set()
         if error is not None:
             self.stop()
             self._sink.quorum_failed(error)

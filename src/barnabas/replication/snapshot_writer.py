@@ -11,7 +11,7 @@ from barnabas.log.retention import Deletion, delete_old_segments
 from barnabas.log.writer import LogWriter
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.snapshot import write_snapshot
-from barnabas.ports import Clock, Disk, Executor, Random
+from barnabas.ports import Ports
 from barnabas.raft.types import OffsetAndEpoch
 from barnabas.records.control import ControlType
 from barnabas.replication.metadata_files import (
@@ -30,31 +30,27 @@ class SnapshotWriter:
 
     def __init__(
         self,
-        log: Log,
-        settings: SnapshotSettings,
         loaded: LoadedLog,
+        settings: SnapshotSettings,
+        ports: Ports,
         *,
-        clock: Clock,
-        random: Random,
-        executor: Executor,
-        disk: Disk,
         writer: LogWriter,
         on_error: Callable[[BaseException], None],
     ) -> None:
         self.snapshots: list[SnapshotFile] = loaded.snapshots
-        self._log = log
+        self._log = loaded.log
         self._settings = settings
-        self._membership = loaded.membership
-        self._clock = clock
-        self._random = random
-        self._executor = executor
-        self._disk = disk
+        self._history = loaded.history
+        self._clock = ports.clock
+        self._random = ports.random
+        self._executor = ports.executor
+        self._disk = ports.disk
         self._writer = writer
         self._on_error = on_error
         self._timestamps: dict[OffsetAndEpoch, int] = {}
-        self._schedule = SnapshotSchedule(settings, loaded.bytes_replayed, clock.monotonic_ms())
+        self._schedule = SnapshotSchedule(settings, 0, self._clock.monotonic_ms())
         self._writing = False
-        self._stopped = False
+        self._paused = False
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -64,7 +60,7 @@ class SnapshotWriter:
 
     def maybe_start(self, image: MetadataImage) -> None:
         """Write a snapshot of the committed `image` if one is due and none is being written."""
-        if self._writing or self._stopped or not self._schedule.due(self._clock.monotonic_ms()):
+        if self._writing or self._paused or not self._schedule.due(self._clock.monotonic_ms()):
             return
         snapshot = OffsetAndEpoch(image.provenance.offset + 1, image.provenance.epoch)
         self._schedule.taken(self._clock.monotonic_ms())
@@ -76,7 +72,7 @@ class SnapshotWriter:
             metadata_version=image.features.version,
             last_contained_timestamp_ms=image.provenance.timestamp_ms,
             now_ms=self._clock.wall_ms(),
-            control=self._control(),
+            control=self._history.below(snapshot.offset).control_records(),
         )
         self._timestamps[snapshot] = image.provenance.timestamp_ms
         unique = str(int.from_bytes(self._random.bytes(8), "big"))
@@ -86,20 +82,14 @@ class SnapshotWriter:
             self._written,
         )
 
-    async def stop(self) -> None:
-        """Start no more; return when the present one is finished."""
-        self._stopped = True
+    async def pause(self) -> None:
+        """Start no more until `resume`; return when the present one is finished."""
+        self._paused = True
         await self._idle.wait()
 
-    def _control(self) -> list[tuple[ControlType, Message]]:
-        membership = self._membership
-        if membership.kraft_version == 0 or membership.record is None:
-            return []
-        version = KRaftVersionRecord(kraft_version=membership.kraft_version)
-        return [
-            (ControlType.KRAFT_VERSION, version),
-            (ControlType.KRAFT_VOTERS, membership.record),
-        ]
+    def resume(self) -> None:
+        """Snapshots may be written again."""
+        self._paused = False
 
     def _written(self, snapshot: SnapshotFile | None, error: BaseException | None) -> None:
         if error is not None or snapshot is None:

@@ -1,4 +1,4 @@
-"""When to write metadata snapshots, and which old ones to drop (facts: log-format section 9)."""
+"""When to write metadata snapshots, and which old ones to drop."""
 
 from __future__ import annotations
 

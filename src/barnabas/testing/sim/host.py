@@ -107,6 +107,10 @@ class SimExecutor:
         """Jobs in the queue or running."""
         return len(self._queue) + self._busy
 
+    def dedicated(self) -> SimExecutor:
+        """Another executor of the same host."""
+        return SimExecutor(self._loop, self._fabric, self._disk)
+
     def stream(
         self,
         job: Callable[[Bench], Iterator[T]],
