@@ -30,18 +30,18 @@ from barnabas.raft.events import (
     FetchAnswered,
     FetchAsked,
     LeaderRefused,
-    SnapshotDownloaded,
-    SnapshotPartAnswered,
-    VotersChanged,
     LogDurable,
     RequestFailed,
     ResignAsked,
+    SnapshotDownloaded,
     SnapshotFetched,
+    SnapshotPartAnswered,
     Started,
     Timer,
     TimerExpired,
     VoteAnswered,
     VoteAsked,
+    VotersChanged,
     VoteUnsupported,
 )
 from barnabas.raft.leader import LeaderState
@@ -273,7 +273,9 @@ class QuorumNode:
         """Ask for pre-votes. Not written down: the epoch stays as it is."""
         if not self.electable:
             if isinstance(self.role, Prospective | Candidate):
-                self._become(Unattached(self.epoch, NO_NODE, self._vote_in(self.epoch)), durable=False)
+                self._become(
+                    Unattached(self.epoch, NO_NODE, self._vote_in(self.epoch)), durable=False
+                )
             if not isinstance(self.role, Follower):
                 self.restart_election_timer()
             return
@@ -494,7 +496,13 @@ class QuorumNode:
             moved = role.state.change_voters(event.voters)
             if not role.state.alone:
                 self.restart_check_quorum()
-                self._announce([v for v, p in role.state.voters.items() if not p.acknowledged and v != self.own.id])
+                self._announce(
+                    [
+                        v
+                        for v, p in role.state.voters.items()
+                        if not p.acknowledged and v != self.own.id
+                    ]
+                )
             if moved:
                 self.commit(role.state.high_watermark)
         elif isinstance(role, Prospective):

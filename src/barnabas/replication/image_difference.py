@@ -40,7 +40,9 @@ def difference(old: MetadataImage, new: MetadataImage) -> MetadataDelta:
         delta.configs.changed = _nested(old.configs.resources, new.configs.resources)
     if old.client_quotas != new.client_quotas:
         delta.client_quotas = ClientQuotasDelta(old.client_quotas)
-        delta.client_quotas.changed = _nested(old.client_quotas.entities, new.client_quotas.entities)
+        delta.client_quotas.changed = _nested(
+            old.client_quotas.entities, new.client_quotas.entities
+        )
     if old.producer_ids != new.producer_ids:
         delta.producer_ids = new.producer_ids
     if old.acls != new.acls:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 
 from barnabas.log.errors import StorageError
-from barnabas.log.flush import Settling, settle_together
+from barnabas.log.flush import Flush, settle_together
 from barnabas.log.truncation import restart_at, truncate_to
 from barnabas.log.writer import LogWriter
 from barnabas.ports import Buffer, Executor, Ports, Timer
@@ -157,10 +157,10 @@ class LocalLog:
         try:
             if self.log.offline is None and not self.log.blocked:
                 await self.flush()
-                settling = Settling(self.log, closing=True)
-                if settling.needed:
-                    await self.executor.run(lambda: settle_together(self._ports.disk, [settling]))
-                    settling.done()
+                pending = Flush(self.log, closing=True)
+                if pending.needed:
+                    await self.executor.run(lambda: settle_together(self._ports.disk, [pending]))
+                    pending.done()
         finally:
             self.log.pool.close()
 

@@ -128,7 +128,9 @@ def _static_voters(settings: MetadataLogSettings, disk: Disk) -> VoterSet:
     return sole_voter(own_id) if static_voter_ids(state or b"") == [own_id] else settings.voters
 
 
-def _load(settings: MetadataLogSettings, pool: FilePool, ports: Ports, static: VoterSet) -> LoadedLog:
+def _load(
+    settings: MetadataLogSettings, pool: FilePool, ports: Ports, static: VoterSet
+) -> LoadedLog:
     disk, directory = pool.disk, settings.directory
     snapshots = tidy_snapshots(disk, directory)
     newest = next((s.id for s in reversed(snapshots) if s.id != BOOTSTRAP_SNAPSHOT), None)
@@ -146,7 +148,9 @@ def _load(settings: MetadataLogSettings, pool: FilePool, ports: Ports, static: V
             log_start=log_start,
         )
 
-    found = None if newest is None else read_image(read_snapshot_file(disk, directory, newest), newest)
+    found = (
+        None if newest is None else read_image(read_snapshot_file(disk, directory, newest), newest)
+    )
     log = opened(0)
     if newest is not None and _replaces(newest, log):
         drop_segments_behind(disk, directory)

@@ -214,7 +214,9 @@ class MetadataLog:
         self._driver.feed(ResignAsked())
         with suppress(TimeoutError):
             async with asyncio.timeout(self.settings.quorum.election_timeout_ms / 1000):
-                while led and self._error is None and self.leader_id in (NO_NODE, self._node.own.id):
+                while (
+                    led and self._error is None and self.leader_id in (NO_NODE, self._node.own.id)
+                ):
                     await self._change()
 
     async def stop(self) -> None:
@@ -241,7 +243,9 @@ class MetadataLog:
 
     def _assemble(self, loaded: LoadedLog) -> None:
         settings, network = self.settings, self.settings.network
-        local = self._local = LocalLog(loaded, settings.snapshots, self._ports, self._executor, self.fail)
+        local = self._local = LocalLog(
+            loaded, settings.snapshots, self._ports, self._executor, self.fail
+        )
         self._static = loaded.static_voters
         self._membership = local.history.latest
         quorum = settings.quorum._replace(endpoints=self._endpoints)
@@ -423,7 +427,9 @@ class MetadataLog:
 
     def _store(self, election: ElectionState) -> None:
         kraft_version, disk = self._membership.kraft_version, self._ports.disk
-        write_quorum_state(disk, self.settings.directory, election, kraft_version, self._static.voters)
+        write_quorum_state(
+            disk, self.settings.directory, election, kraft_version, self._static.voters
+        )
 
     def _log_progress(self) -> None:
         own = self._local.log

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
-from barnabas.log.log import Log
+from barnabas.log.errors import LogDamaged, OffsetOutOfRange
 from barnabas.log.read import ColdRead, read
 from barnabas.ports import Ports
 from barnabas.raft.effects import FetchVerdict
@@ -14,17 +14,15 @@ from barnabas.raft.events import Event, FetchAsked, SnapshotFetched
 from barnabas.raft.fetching import BOOTSTRAP_SNAPSHOT, leader_error
 from barnabas.raft.leader import ReplicaProgress
 from barnabas.raft.messages import LeaderView
-from barnabas.log.errors import LogDamaged, OffsetOutOfRange
-from barnabas.replication.local_log import LocalLog
 from barnabas.raft.roles import Leader
 from barnabas.raft.types import (
     METADATA_PARTITION,
     METADATA_TOPIC,
-    Endpoint,
     OffsetAndEpoch,
     ReplicaKey,
 )
-from barnabas.replication.metadata_files import SnapshotFile, read_snapshot_slice
+from barnabas.replication.local_log import LocalLog
+from barnabas.replication.metadata_files import read_snapshot_slice
 from barnabas.replication.quorum_driver import QuorumDriver
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
@@ -237,7 +235,9 @@ class MetadataReads:
         if offset >= upper or node.epoch != verdict.leader_epoch:
             return b""
         try:
-            result = read(self._log, offset, min(max_bytes, MAX_READ_BYTES), upper, at_least_one=True)
+            result = read(
+                self._log, offset, min(max_bytes, MAX_READ_BYTES), upper, at_least_one=True
+            )
             if isinstance(result, ColdRead):
                 result = await result.run(self._executor)
         except (OSError, LogDamaged, OffsetOutOfRange):

@@ -17,17 +17,17 @@ from barnabas.raft.effects import (
     Append,
     BecameLeader,
     DownloadSnapshot,
-    InstallSnapshot,
-    Truncate,
     Effect,
     FetchVerdict,
     HighWatermark,
+    InstallSnapshot,
     LeaderChanged,
     Persist,
     Respond,
     Send,
     StartTimer,
     StopTimer,
+    Truncate,
 )
 from barnabas.raft.election import ElectionState
 from barnabas.raft.events import Event, Timer, TimerExpired
@@ -155,7 +155,9 @@ class QuorumDriver:
             self._sink.quorum_failed(error)
         finally:
             self._pumping = False
-        if self.node.role is not role or (self.node.durable != durable and not isinstance(role, Leader)):
+        if self.node.role is not role or (
+            self.node.durable != durable and not isinstance(role, Leader)
+        ):
             self._changed.set()
 
     def _carry_out(self, effect: Effect) -> None:

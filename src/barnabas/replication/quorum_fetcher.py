@@ -128,7 +128,9 @@ class QuorumFetcher:
         while self._driver.busy:
             await self._driver.changed()
         if partition.error_code != ErrorCode.NONE:
-            self._problems[address] = "knows no leader" if told.leader_id < 0 else "is not the leader"
+            self._problems[address] = (
+                "knows no leader" if told.leader_id < 0 else "is not the leader"
+            )
             return False
         if self.offered is not None:
             return await self._download(address, epoch, end, self.offered)
@@ -221,7 +223,9 @@ class QuorumFetcher:
 
     def _told(self, address: Address, response: Any, partition: Any) -> LeaderView:
         leader, name = partition.current_leader, self._settings.listener
-        addresses = [(n.host, n.port) for n in response.node_endpoints if n.node_id == leader.leader_id]
+        addresses = [
+            (n.host, n.port) for n in response.node_endpoints if n.node_id == leader.leader_id
+        ]
         if partition.error_code == ErrorCode.NONE:
             addresses = [address]  # only the leader answers without an error
         endpoints = tuple(Endpoint(name, *found) for found in addresses[:1])

@@ -6,14 +6,12 @@ import asyncio
 from collections.abc import Callable
 
 from barnabas.log.flush import Flush, settle_together
-from barnabas.log.log import Log
 from barnabas.log.retention import Deletion, delete_old_segments
 from barnabas.log.writer import LogWriter
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.snapshot import write_snapshot
 from barnabas.ports import Ports
 from barnabas.raft.types import OffsetAndEpoch
-from barnabas.records.control import ControlType
 from barnabas.replication.metadata_files import (
     SnapshotFile,
     remove_snapshots,
@@ -21,8 +19,6 @@ from barnabas.replication.metadata_files import (
 )
 from barnabas.replication.metadata_load import LoadedLog
 from barnabas.replication.snapshotter import SnapshotSchedule, SnapshotSettings, expendable
-from barnabas.wire.message import Message
-from barnabas.wire.messages.kraft_version_record import KRaftVersionRecord
 
 
 class SnapshotWriter:

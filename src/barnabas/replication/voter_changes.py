@@ -159,7 +159,9 @@ class VoterChanges:
     def _leading(self) -> LeaderState:
         role = self._node.role
         if not isinstance(role, Leader):
-            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "This node does not lead the quorum.")
+            raise KafkaError(
+                ErrorCode.NOT_LEADER_OR_FOLLOWER, "This node does not lead the quorum."
+            )
         return role.state
 
     def _changeable(self) -> list[Voter]:
@@ -187,7 +189,9 @@ class VoterChanges:
                 "remove the voter with the old directory first.",
             )
         if len(voters) >= MAX_VOTERS:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"A quorum has at most {MAX_VOTERS} voters.")
+            raise KafkaError(
+                ErrorCode.INVALID_REQUEST, f"A quorum has at most {MAX_VOTERS} voters."
+            )
         return voters
 
     def _has_caught_up(self, key: ReplicaKey) -> bool:
@@ -207,7 +211,10 @@ class VoterChanges:
             ) from error
         level = self._history.latest.kraft_version
         for feature in response.supported_features:
-            if feature.name == KRAFT_VERSION and feature.min_version <= level <= feature.max_version:
+            if (
+                feature.name == KRAFT_VERSION
+                and feature.min_version <= level <= feature.max_version
+            ):
                 return KRaftVersionFeature(feature.min_version, feature.max_version)
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"Node {node_id} does not support kraft.version {level}."
@@ -293,7 +300,9 @@ class VoterChanges:
                 return True
             listeners = [update.Listener(e.name, e.host, e.port) for e in own.endpoints]
             levels = update.KRaftVersionFeature(*supported_features()[KRAFT_VERSION])
-            request = update.UpdateRaftVoterRequest(cluster_id, role.epoch, *node.own, listeners, levels)
+            request = update.UpdateRaftVoterRequest(
+                cluster_id, role.epoch, *node.own, listeners, levels
+            )
             answer = await self._call(leader, request, UpdateRaftVoterResponse)
             self._reported_in = -1 if answer.error_code else role.epoch
         elif not (self._settings.auto_join and voters):

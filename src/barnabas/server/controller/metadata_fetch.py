@@ -1,13 +1,15 @@
-"""Fetch on a controller listener: observers replicate the metadata log (KIP-595, KIP-1166)."""
+"""Fetch on a controller listener: voters and observers replicate the metadata log (KIP-595, KIP-1166)."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from barnabas.log.errors import LogDamaged, StorageError
 from barnabas.raft.types import METADATA_TOPIC, METADATA_TOPIC_ID, ReplicaKey
-from barnabas.replication.metadata_reads import FetchAnswer
+from barnabas.replication.metadata_reads import FetchAnswer, MetadataReads
 from barnabas.security.operations import Operation
+from barnabas.server.controller.quorum_access import quorum_of
 from barnabas.server.requests.dispatch import encode_response
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest
@@ -60,8 +62,7 @@ def _refused(version: int, message: FetchRequest, code: ErrorCode) -> FetchRespo
 async def _answer(
     broker: Broker, request: Request, message: FetchRequest, replica_id: int
 ) -> FetchResponse:
-    if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
-        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+    reads = quorum_of(broker, request, Operation.CLUSTER_ACTION).reads
     if message.cluster_id is not None and message.cluster_id != broker.cluster_id:
         raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID)
     by_id = request.api_version >= IDS_FROM
@@ -69,18 +70,17 @@ async def _answer(
     if wanted is None or message.max_wait_ms < 0:
         raise KafkaError(ErrorCode.INVALID_REQUEST)
     replica = ReplicaKey(replica_id, wanted.replica_directory_id)
-    answer = await _ask(broker, replica, wanted, message.max_bytes)
+    answer = await _ask(reads, replica, wanted, message.max_bytes)
     if answer.parkable and message.max_wait_ms > 0:
-        if wanted.high_watermark >= answer.partition.high_watermark:
-            await _Wait().until_news(broker, request, message.max_wait_ms)
-        answer = await _ask(broker, replica, wanted, message.max_bytes)
+        await _Wait().until_news(broker, request, reads, answer, message.max_wait_ms)
+        answer = await _ask(reads, replica, wanted, message.max_bytes)
     topic = FetchableTopicResponse(METADATA_TOPIC, METADATA_TOPIC_ID, partitions=[answer.partition])
     response = FetchResponse(responses=[topic])
     if answer.verdict.error and request.api_version >= ENDPOINTS_FROM:
+        name = request.connection.listener_name
+        endpoints = sorted(answer.verdict.leader_endpoints, key=lambda e: e.listener != name)
         response.node_endpoints = [
-            NodeEndpoint(n.id, n.host, n.port, n.rack)
-            for n in broker.controller_nodes(request.connection.listener_name)
-            if n.id == answer.verdict.leader_id
+            NodeEndpoint(answer.verdict.leader_id, e.host, e.port, None) for e in endpoints[:1]
         ]
     return response
 
@@ -96,11 +96,11 @@ def _only_partition(message: FetchRequest, *, by_id: bool) -> FetchPartition | N
 
 
 async def _ask(
-    broker: Broker, replica: ReplicaKey, wanted: FetchPartition, max_bytes: int
+    reads: MetadataReads, replica: ReplicaKey, wanted: FetchPartition, max_bytes: int
 ) -> FetchAnswer:
     try:
-        return await broker.metadata.reads.fetch(replica, wanted, max_bytes)
-    except OSError as error:
+        return await reads.fetch(replica, wanted, max_bytes)
+    except (OSError, StorageError, LogDamaged) as error:
         raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR) from error
 
 
@@ -117,15 +117,22 @@ class _Wait:
 
     abandon = hurry
 
-    async def until_news(self, broker: Broker, request: Request, max_wait_ms: int) -> None:
+    async def until_news(
+        self,
+        broker: Broker,
+        request: Request,
+        reads: MetadataReads,
+        answer: FetchAnswer,
+        max_wait_ms: int,
+    ) -> None:
         """Until the metadata log has news, time is over or the client is gone."""
         wake = self.hurry
         request.connection.parked = self
-        broker.metadata_waiters[wake] = None
+        reads.watch(answer, wake)
         timer = broker.wait_for_peer(max_wait_ms, wake)
         try:
             await self._news
         finally:
             request.connection.parked = None
-            broker.metadata_waiters.pop(wake, None)
+            reads.unwatch(wake)
             timer.cancel()

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 
 from barnabas.raft.types import METADATA_PARTITION, METADATA_TOPIC
 from barnabas.security.operations import Operation
+from barnabas.server.controller.quorum_access import quorum_of
 from barnabas.wire import uuids
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.describe_quorum_request import DescribeQuorumRequest
 from barnabas.wire.messages.describe_quorum_response import (
     DescribeQuorumResponse,
@@ -29,14 +30,14 @@ def handle(
     broker: Broker, request: Request, message: DescribeQuorumRequest
 ) -> DescribeQuorumResponse:
     """Leader, epoch, high watermark, and how far each replica of the metadata log is."""
-    if not broker.allowed.cluster(request, Operation.DESCRIBE):
-        return DescribeQuorumResponse(
-            ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed."
-        )
+    try:
+        quorum = quorum_of(broker, request, Operation.DESCRIBE)
+    except KafkaError as error:
+        return DescribeQuorumResponse(error.code, error.message)
     asked = [(t.topic_name, p.partition_index) for t in message.topics for p in t.partitions]
     if asked != [(METADATA_TOPIC, METADATA_PARTITION)] or len(message.topics) != 1:
         return _unknown(message)
-    response = broker.metadata.reads.describe_quorum(broker.controller_endpoints)
+    response = quorum.reads.describe_quorum()
     if request.api_version < 2:
         _reduce(response)
     return response

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.feature_updates import Quorum, update_features
-from barnabas.metadata.features import KRAFT_VERSION, supported_features
+from barnabas.replication.metadata_log import MetadataLog
 from barnabas.security.operations import Operation
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.update_features_request import UpdateFeaturesRequest
@@ -19,9 +19,6 @@ from barnabas.wire.messages.update_features_response import (
     UpdateFeaturesResponse,
 )
 from barnabas.wire.messages.voters_record import (
-    Endpoint,
-    KRaftVersionFeature,
-    Voter,
     VotersRecord,
 )
 
@@ -55,13 +52,6 @@ async def handle(
 
 
 def _quorum(broker: Broker) -> Quorum:
-    """This node, the only voter, as the log would name it."""
-    own = broker.metadata.settings.quorum.own
-    levels = supported_features()[KRAFT_VERSION]
-    voter = Voter(
-        own.id,
-        own.directory_id,
-        [Endpoint(e.listener, e.host, e.port) for e in broker.controller_endpoints],
-        KRaftVersionFeature(levels.min, levels.max),
-    )
-    return Quorum(broker.metadata.appended_kraft_version, VotersRecord(voters=[voter]))
+    """A store without a KRaft quorum stays at kraft.version 0."""
+    store = broker.metadata
+    return store.upgrade_view() if isinstance(store, MetadataLog) else Quorum(0, VotersRecord())

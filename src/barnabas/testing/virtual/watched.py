@@ -206,6 +206,10 @@ class WatchedExecutor(HostExecutor):
 
         super().submit(job, noted)
 
+    def dedicated(self) -> WatchedExecutor:
+        """Itself: time may move only when the jobs of all threads have ended."""
+        return self
+
     @property
     def busy(self) -> bool:
         """Whether jobs run that end soon, for all that is known."""

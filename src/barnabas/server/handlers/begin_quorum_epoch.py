@@ -1,0 +1,30 @@
+"""BeginQuorumEpoch (key 53), versions 0-1; controller listeners (KIP-595, KIP-853).
+
+v1 the leader's listeners. Whole answer: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
+INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET,
+INVALID_VOTER_KEY.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.raft.events import BeginEpochAsked
+from barnabas.server.controller.quorum_access import ask_quorum
+from barnabas.wire.message import Message
+from barnabas.wire.messages.begin_quorum_epoch_request import BeginQuorumEpochRequest
+from barnabas.wire.messages.begin_quorum_epoch_response import BeginQuorumEpochResponse
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(broker: Broker, request: Request, message: BeginQuorumEpochRequest) -> Message:
+    """Follow a leader that announces itself."""
+    return await ask_quorum(
+        broker,
+        request,
+        lambda token: BeginEpochAsked(token, request.api_version, message),
+        BeginQuorumEpochResponse,
+    )

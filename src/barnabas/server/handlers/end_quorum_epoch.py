@@ -1,0 +1,29 @@
+"""EndQuorumEpoch (key 54), versions 0-1; controller listeners (KIP-595, KIP-853).
+
+v1 directory ids. Whole answer: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
+INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.raft.events import EndEpochAsked
+from barnabas.server.controller.quorum_access import ask_quorum
+from barnabas.wire.message import Message
+from barnabas.wire.messages.end_quorum_epoch_request import EndQuorumEpochRequest
+from barnabas.wire.messages.end_quorum_epoch_response import EndQuorumEpochResponse
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(broker: Broker, request: Request, message: EndQuorumEpochRequest) -> Message:
+    """The leader resigns: hold an election soon."""
+    return await ask_quorum(
+        broker,
+        request,
+        lambda token: EndEpochAsked(token, request.api_version, message),
+        EndQuorumEpochResponse,
+    )

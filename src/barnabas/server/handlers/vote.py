@@ -1,0 +1,27 @@
+"""Vote (key 52), versions 0-2; controller listeners (KIP-595, KIP-853, KIP-996).
+
+v1 directory ids; v2 pre-votes. Whole answer: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
+INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET,
+INVALID_VOTER_KEY.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.raft.events import VoteAsked
+from barnabas.server.controller.quorum_access import ask_quorum
+from barnabas.wire.message import Message
+from barnabas.wire.messages.vote_request import VoteRequest
+from barnabas.wire.messages.vote_response import VoteResponse
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(broker: Broker, request: Request, message: VoteRequest) -> Message:
+    """Grant or refuse a vote or a pre-vote."""
+    return await ask_quorum(
+        broker, request, lambda token: VoteAsked(token, request.api_version, message), VoteResponse
+    )
