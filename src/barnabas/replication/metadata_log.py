@@ -220,10 +220,9 @@ class MetadataLog:
                     await self._change()
 
     async def stop(self) -> None:
-        """Resign, make everything durable and leave the directory as after a clean stop."""
+        """Make everything durable and leave the directory as after a clean stop."""
         if self._stopped or not self._opened:
             return
-        await self.resign()
         self._stopped = True
         self._halt(StorageError("the metadata log was stopped"))
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -405,8 +404,7 @@ class MetadataLog:
             return
         self._downloaded = (data, image, members)
         self._driver.feed(SnapshotDownloaded(epoch, log_end, snapshot))
-        while self._driver.busy:
-            await self._driver.changed()
+        await self._driver.drained()
         self._downloaded = None
 
     async def _rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:

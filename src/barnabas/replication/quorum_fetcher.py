@@ -122,18 +122,17 @@ class QuorumFetcher:
         if response is None or not self._usable(address, response):
             return False
         partition = response.responses[0].partitions[0]
-        self.offered = None
         told = self._told(address, response, partition)
         self._driver.feed(FetchAnswered(epoch, end, ask_leader, told, partition))
-        while self._driver.busy:
-            await self._driver.changed()
+        await self._driver.drained()
         if partition.error_code != ErrorCode.NONE:
             self._problems[address] = (
                 "knows no leader" if told.leader_id < 0 else "is not the leader"
             )
             return False
-        if self.offered is not None:
-            return await self._download(address, epoch, end, self.offered)
+        offered, self.offered = self.offered, None
+        if offered is not None:
+            return await self._download(address, epoch, end, offered)
         if node.log_end == end and (partition.records or partition.diverging_epoch.epoch >= 0):
             self._problems[address] = "sends records that are damaged or do not continue the log"
             return False
@@ -180,7 +179,8 @@ class QuorumFetcher:
         """The answer; None when there is none, or when another leader became known meanwhile."""
         peer = self._peer(address)
         timeout_ms = self._settings.request_timeout_ms + MAX_WAIT_MS
-        task = self._call = asyncio.ensure_future(call(peer, request, response, timeout_ms))
+        task = asyncio.ensure_future(call(peer, request, response, timeout_ms))
+        self._call = task
         try:
             await asyncio.wait([task])
         finally:
@@ -195,13 +195,15 @@ class QuorumFetcher:
             return task.result()
         except NO_ANSWER as error:
             self._problems[address] = f"cannot be reached ({error or 'no answer'})"
-            if isinstance(error, Refused) and leads_epoch >= 0:
+            if leads_epoch >= 0 and await self._is_gone(address, error):
                 self._driver.feed(LeaderRefused(leads_epoch))
-            elif isinstance(error, ConnectionLost) and leads_epoch >= 0 and self._failures == 0:
-                # If its process has just died, its port refuses: see that without a detour.
-                if await self._connector.probe(*address) is False:
-                    self._driver.feed(LeaderRefused(leads_epoch))
             return None
+
+    async def _is_gone(self, address: Address, error: Exception) -> bool:
+        """Whether the leader's port refuses. A process that dies first ends its connections."""
+        if isinstance(error, ConnectionLost) and self._failures == 0:
+            return await self._connector.probe(*address) is False
+        return isinstance(error, Refused)
 
     def _usable(self, address: Address, response: FetchResponse) -> bool:
         if response.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from barnabas.client.internode import Connector
+from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.log.errors import StorageError
-from barnabas.log.files import FilePool
-from barnabas.log.writer import LogWriter
 from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.record_types import ConfigRecord
 from barnabas.ports import Ports
-from barnabas.replication.metadata_log import MetadataLog, MetadataLogSettings
+from barnabas.replication.metadata_log import MetadataLog
+from barnabas.replication.quorum_settings import MetadataLogSettings
 from barnabas.testing.sim.world import SimWorld
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 ROOT = "/data"
 DIRECTORY = f"{ROOT}/__cluster_metadata-0"
+CONFIG = BrokerConfig.from_properties(default_properties(ROOT))
 
 
 class Running:
@@ -27,28 +28,9 @@ class Running:
     def __init__(self, ports: Ports, **changes: Any) -> None:
         self.ports = ports
         self.failures: list[BaseException] = []
-        pool = FilePool(ports.disk)
-        loop = asyncio.get_running_loop()
-
-        def schedule(job: Callable[[], None]) -> None:
-            loop.call_soon(job)
-
-        writer = LogWriter(
-            pool,
-            ports.executor,
-            ports.clock,
-            schedule=schedule,
-            on_failure=lambda _, error: self.log.fail(error),
-        )
         settings = MetadataLogSettings.single(DIRECTORY, 1, bytes([7] * 16), "cluster")
         self.log = MetadataLog(
-            settings._replace(**changes),
-            clock=ports.clock,
-            random=ports.random,
-            executor=ports.executor,
-            pool=pool,
-            writer=writer,
-            on_failed=self.failures.append,
+            settings._replace(**changes), ports, Connector(ports, CONFIG), self.failures.append
         )
 
     async def put(self, name: str, value: str | None = "v") -> str:

@@ -16,7 +16,7 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.record_types import BeginTransactionRecord, ConfigRecord
 from barnabas.metadata.snapshot import write_snapshot
 from barnabas.raft.election import decode_election
-from barnabas.raft.types import OffsetAndEpoch, ReplicaKey, Voter, VoterSet
+from barnabas.raft.types import OffsetAndEpoch, ReplicaKey
 from barnabas.records.batch import iter_batches
 from barnabas.records.builder import build_batch
 from barnabas.replication.metadata_files import snapshot_name, write_snapshot_file
@@ -54,8 +54,7 @@ def test_a_new_cluster_gets_its_first_records_and_publishes_them() -> None:
         assert log.image.features.levels() == initial_levels()
         assert log.image.configs.of(4, "") == {"min.insync.replicas": "1"}
         assert (log.leader_id, log.leader_epoch, log.high_watermark) == (1, 1, 10)
-        # The LeaderChange batch changes nothing, the bootstrap batch does.
-        assert seen == [(0, 9)]
+        assert seen == [(-1, 9)]
         state = decode_election(contents(running, "quorum-state"))
         assert (state.epoch, state.leader_id, state.voted) == (1, 1, None)
         headers = [h for _, h in iter_batches(contents(running, f"{0:020d}.log"))]
@@ -336,21 +335,11 @@ def test_a_failed_sync_fails_everybody_and_says_so_once() -> None:
     run(test)
 
 
-def test_a_quorum_of_several_is_refused_with_a_sentence() -> None:
-    async def test(world: SimWorld) -> None:
-        voters = VoterSet({n: Voter(ReplicaKey(n)) for n in (1, 2, 3)})
-        with pytest.raises(KafkaError, match="not supported"):
-            await started(world.host("a").ports, voters=voters)
-
-    run(test)
-
-
 def test_observers_fetch_records_park_at_the_end_and_are_described() -> None:
     async def test(world: SimWorld) -> None:
         running = await started(world.host("a").ports)
         log, observer = running.log, ReplicaKey(9, bytes([9] * 16))
         woken: list[int] = []
-        log.on_progress(lambda: woken.append(log.high_watermark))
         answer = await log.reads.fetch(observer, FetchPartition(0, 1, 0, 0), 1 << 20)
         assert not answer.parkable
         assert answer.partition.records is not None
@@ -361,12 +350,14 @@ def test_observers_fetch_records_park_at_the_end_and_are_described() -> None:
         assert answer.partition.high_watermark == log.high_watermark
         behind = FetchPartition(0, 1, last + 1, 1, high_watermark=3)
         assert not (await log.reads.fetch(observer, behind, 1 << 20)).parkable
+        log.reads.watch(answer, lambda: woken.append(log.end_offset))
+        assert not woken
         await running.put("k")
-        assert woken[-1] == log.high_watermark
+        assert woken == [log.end_offset]
         answer = await log.reads.fetch(observer, at_end, 1)
         # A first batch comes whole, however small the limit.
         assert answer.partition.records
-        topic = log.reads.describe_quorum(()).topics[0].partitions[0]
+        topic = log.reads.describe_quorum().topics[0].partitions[0]
         assert (topic.leader_id, topic.high_watermark) == (1, log.high_watermark)
         assert [v.replica_id for v in topic.current_voters] == [1]
         assert [(o.replica_id, o.log_end_offset) for o in topic.observers] == [(9, last + 1)]

@@ -28,6 +28,7 @@ class Script:
         self.jobs: list[Any] = []
         self.timers: list[tuple[int, Any]] = []
         self.cancelled = 0
+        self.role = self.durable = None
         self.stored: list[ElectionState] = []
 
     def step(self, event: Event) -> list[Effect]:
