@@ -17,17 +17,18 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from barnabas.client.internode import Connector
+from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.host import open_ports
 from barnabas.log.directory import decode_meta
-from barnabas.log.files import FilePool
-from barnabas.log.writer import LogWriter
 from barnabas.metadata.bootstrap import bootstrap_records, decode_bootstrap
 from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.features import initial_levels
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, TOPIC
 from barnabas.metadata.record_types import ConfigRecord
-from barnabas.replication.metadata_log import MetadataLog, MetadataLogSettings
+from barnabas.replication.metadata_log import MetadataLog
+from barnabas.replication.quorum_settings import MetadataLogSettings
 from barnabas.replication.snapshotter import SnapshotSettings
 from tests.interop.conftest import WAIT_SECONDS
 from tests.interop.kafka import KafkaProcess, java_tool
@@ -39,34 +40,14 @@ async def opened(data: Path, changes: int) -> MetadataImage:
     """Open a metadata log, commit `changes` config changes, snapshots often; the last image."""
     loop = asyncio.get_running_loop()
     ports = open_ports(loop)
-    pool = FilePool(ports.disk)
-    failures: list[BaseException] = []
-
-    def schedule(job: Any) -> None:
-        loop.call_soon(job)
-
-    writer = LogWriter(
-        pool,
-        ports.executor,
-        ports.clock,
-        schedule=schedule,
-        on_failure=lambda _, error: failures.append(error),
-    )
     meta = decode_meta((data / "meta.properties").read_bytes())
     assert meta.directory_id is not None
     settings = MetadataLogSettings.single(
         f"{data}/__cluster_metadata-0", meta.node_id, meta.directory_id, meta.cluster_id
     )
     often = SnapshotSettings(max_bytes_between=2_000)
-    log = MetadataLog(
-        settings._replace(snapshots=often),
-        clock=ports.clock,
-        random=ports.random,
-        executor=ports.executor,
-        pool=pool,
-        writer=writer,
-        on_failed=failures.append,
-    )
+    connector = Connector(ports, BrokerConfig.from_properties(default_properties(str(data))))
+    log = MetadataLog(settings._replace(snapshots=often), ports, connector, failures.append)
     await log.start()
     for number in range(changes):
         record = ConfigRecord(TOPIC, "alpha", "retention.ms", str(10_000 + number))

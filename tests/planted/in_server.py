@@ -346,8 +346,8 @@ BUGS = (
     Bug(
         "metadata answered before its commit",
         "CreateTopics is answered when its records are appended, not when they are committed.",
-        "replication/metadata_log.py",
-        "await asyncio.shield(self._waiting[-1].wait())",
+        "replication/fold.py",
+        "await asyncio.shield(last.done)",
         "pass",
         (METADATA + "test_a_reply_comes_after_the_commit_and_the_publishers",),
     ),
@@ -371,8 +371,8 @@ BUGS = (
         "vote told before it is durable",
         "A quorum node goes on while its vote is being written.",
         "replication/quorum_driver.py",
-        "self._storing = True",
-        "self._storing = False",
+        "self._persisted = election\n        self._storing = True",
+        "self._persisted = election\n        self._storing = False",
         (DRIVER + "test_what_follows_a_persist_waits_until_it_is_durable_and_so_do_events",),
     ),
     Bug(

@@ -18,6 +18,7 @@ from barnabas.metadata.delta import MetadataDelta
 from barnabas.metadata.errors import MetadataError
 from barnabas.metadata.image import MetadataImage, Provenance
 from barnabas.metadata.snapshot import BATCH_LIMIT, read_snapshot
+from barnabas.partition.epochs import NO_EPOCH
 from barnabas.ports import Buffer, Disk, File, Ports
 from barnabas.raft.election import DAMAGED, EMPTY, ElectionState, static_voter_ids
 from barnabas.raft.errors import QuorumError
@@ -182,7 +183,8 @@ def _replaces(snapshot: OffsetAndEpoch, log: Log) -> bool:
     if snapshot.offset > log.end_offset:
         return True
     if snapshot.offset > log.log_start_offset:
-        return log.epochs.epoch_for_offset(snapshot.offset - 1) != snapshot.epoch
+        # No epoch is known there when retention has moved the log's start up to the snapshot.
+        return log.epochs.epoch_for_offset(snapshot.offset - 1) not in (snapshot.epoch, NO_EPOCH)
     # An empty log may have kept the epochs of its predecessor.
     return snapshot.offset == log.end_offset and len(log.epochs) > 0
 

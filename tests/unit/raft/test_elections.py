@@ -397,13 +397,12 @@ def test_a_fetch_timeout_of_a_voting_follower_asks_for_pre_votes() -> None:
     assert (member.role.epoch, member.role.leader_id) == (4, 2)
 
 
-def test_a_sole_voter_is_not_lastingly_unseated_by_a_stranger() -> None:
+def test_a_sole_voter_is_not_unseated_by_a_stranger() -> None:
     member, _ = node(1)
     member.step(begin(member, 9, 50))
-    assert member.leader_id == 9
-    effects = expire(member, Timer.FETCH)
-    assert member.leader_id == 1
-    assert persisted(effects) == ElectionState(51, 1)
+    error, granted, _ = ask_vote(member, 9, 50, OffsetAndEpoch(100, 49))
+    assert (error, granted) == (ErrorCode.INCONSISTENT_VOTER_SET, False)
+    assert (member.leader_id, member.epoch) == (1, 1)
 
 
 def test_answers_tell_of_newer_epochs() -> None:
