@@ -40,6 +40,7 @@ async def opened(data: Path, changes: int) -> MetadataImage:
     """Open a metadata log, commit `changes` config changes, snapshots often; the last image."""
     loop = asyncio.get_running_loop()
     ports = open_ports(loop)
+    failures: list[BaseException] = []
     meta = decode_meta((data / "meta.properties").read_bytes())
     assert meta.directory_id is not None
     settings = MetadataLogSettings.single(
