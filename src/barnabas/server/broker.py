@@ -119,7 +119,6 @@ class Broker:
         self.controller_endpoints: tuple[Endpoint, ...] = ()
         #: Parked fetches of the metadata log, told of its progress.
         self.metadata_waiters: dict[Callable[[], None], None] = {}
-        metadata.on_progress(self._metadata_progress)
         self._random_bytes = ports.random.bytes
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.make_much)
         self.response_limiter = ResponseLimiters(self).of

@@ -21,8 +21,8 @@ from barnabas.log.manager import LogManager
 from barnabas.metadata.controller.decision import ControllerSettings
 from barnabas.ports import Ports, Timer
 from barnabas.raft.types import Endpoint as VoterEndpoint
-from barnabas.replication.metadata_log import MetadataLog, MetadataLogSettings
-from barnabas.replication.snapshotter import SnapshotSettings
+from barnabas.replication.kraft import make_kraft
+from barnabas.replication.metadata_log import MetadataLog
 from barnabas.security.authorizer import AllowAll, Authorizer
 from barnabas.server.broker import Broker
 from barnabas.server.controller.config_schema import NodeConfigSchema
@@ -216,6 +216,7 @@ class Node:
         self._broker.controller_endpoints = tuple(
             VoterEndpoint(e.name, e.host, e.port) for e in controllers
         )
+        metadata.advertise(self._broker.controller_endpoints)
         used = manager.live
         await registration.register(
             brokers=listeners.advertised(self._hostname, controller=False),
@@ -325,33 +326,15 @@ class Node:
         home = self._opened.metadata
         assert home.meta is not None
         assert home.meta.directory_id is not None
-        settings = MetadataLogSettings.single(
-            f"{home.path}/{METADATA_DIRECTORY}",
-            self.config.node_id,
-            home.meta.directory_id,
-            self.cluster_id,
-        )
-        settings = settings._replace(
+        del manager
+        return make_kraft(
+            self.config,
+            self._ports,
+            log_directory=home.path,
+            directory_id=home.meta.directory_id,
+            cluster_id=self.cluster_id,
             bootstrap=bootstrap_of(home),
-            default_min_isr=self.config.get_int("min.insync.replicas"),
             clean=home.clean,
-            segment_bytes=self.config.get_int_or_none("internal.metadata.log.segment.bytes")
-            or self.config.get_int("metadata.log.segment.bytes"),
-            segment_ms=self.config.get_int("metadata.log.segment.ms"),
-            snapshots=SnapshotSettings(
-                self.config.get_int("metadata.log.max.record.bytes.between.snapshots"),
-                self.config.get_int("metadata.log.max.snapshot.interval.ms"),
-                self.config.get_int("metadata.max.retention.bytes"),
-                self.config.get_int("metadata.max.retention.ms"),
-            ),
-        )
-        return MetadataLog(
-            settings,
-            clock=self._ports.clock,
-            random=self._ports.random,
-            executor=self._ports.executor,
-            pool=manager.pool,
-            writer=manager.writer,
             on_failed=self._metadata_failed,
         )
 
