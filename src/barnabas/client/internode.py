@@ -38,7 +38,7 @@ class Connector:
     def peer(self, listener: str, host: str, port: int, *, purpose: str) -> Peer:
         """A connection to a listener of another node, opened at its first use.
 
-        `purpose` goes into the client id, which the other node logs.
+        The client id is `broker-<node id>-<purpose>`, by which the other node knows a node's traffic.
         """
         return Peer(self, listener, host, port, purpose)
 
@@ -56,7 +56,7 @@ class Connector:
         del listener  # every listener is PLAINTEXT
         config = self._config
         return ClientConfig(
-            client_id=f"{purpose}-{config.node_id}",
+            client_id=f"broker-{config.node_id}-{purpose}",
             request_timeout_ms=config.get_int("request.timeout.ms"),
             socket_connection_setup_timeout_ms=config.get_int("socket.connection.setup.timeout.ms"),
         )

@@ -42,6 +42,14 @@ def key_of(resource_type: int, name: str) -> ConfigKey | None:
             return None
 
 
+def validate_single_values(configs: Mapping[str, str], *, per_broker: bool) -> None:
+    """Check each dynamic broker config for itself. Raises KafkaError INVALID_REQUEST."""
+    for name, value in configs.items():
+        sentence = problem(name, value, per_broker=per_broker)
+        if sentence is not None:
+            _invalid_request(sentence)
+
+
 def validate_broker_configs(
     config: BrokerConfig, configs: Mapping[str, str], *, per_broker: bool
 ) -> None:
@@ -50,10 +58,7 @@ def validate_broker_configs(
     Raises:
         KafkaError: INVALID_REQUEST (so Kafka answers, KAFKA-13609), with a sentence.
     """
-    for name, value in configs.items():
-        sentence = problem(name, value, per_broker=per_broker)
-        if sentence is not None:
-            _invalid_request(sentence)
+    validate_single_values(configs, per_broker=per_broker)
     merged = dict(config.static)
     cluster, broker = (config.cluster, configs) if per_broker else (configs, config.broker)
     override(merged, cluster)

@@ -76,10 +76,6 @@ def _not(*values: Value) -> Callable[[Value], bool]:
     return lambda given: given not in values
 
 
-def _several(value: Value) -> bool:
-    return len(cast("tuple[str, ...]", value)) > 1
-
-
 def _names_hosts(overrides: Value) -> bool:
     try:
         hosts = connection_overrides(cast(str, overrides))
@@ -104,9 +100,6 @@ _REFUSED: Final[Mapping[str, _Rule]] = {
     "authorizer.class.name": (_not(""), "authorization is not built yet: everybody may do all."),
     "client.quota.callback.class": (_not(None, ""), f"{_JAVA_CLASS}."),
     "config.providers": (_not(()), f"{_JAVA_CLASS}, so ${{…}} would stay unresolved."),
-    "controller.quorum.auto.join.enable": (_is(True), "a quorum of several is not built yet."),
-    "controller.quorum.bootstrap.servers": (_several, "a quorum of several is not built yet."),
-    "controller.quorum.voters": (_several, "a quorum of several voters is not built yet."),
     "create.topic.policy.class.name": (_not(None, ""), f"{_JAVA_CLASS}, so no policy can run."),
     "delegation.token.secret.key": (_not(None), "delegation tokens are not built yet."),
     "group.consumer.assignors": (
@@ -126,10 +119,6 @@ _REFUSED: Final[Mapping[str, _Rule]] = {
         _not(default(definitions.BROKER["principal.builder.class"])),
         f"{_JAVA_CLASS}.",
     ),
-    "process.roles": (
-        lambda roles: set(cast("tuple[str, ...]", roles)) != {"broker", "controller"},
-        "a node with one role alone is not built yet; use broker,controller.",
-    ),
     "remote.log.storage.system.enable": (_is(True), "tiered storage is not built yet."),
     "replica.selector.class": (
         _not(None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
@@ -140,10 +129,6 @@ _REFUSED: Final[Mapping[str, _Rule]] = {
 
 # A value for which the first part holds is taken, and the second part told.
 _WARNED: Final[Mapping[str, _Rule]] = {
-    "default.replication.factor": (
-        lambda factor: cast(int, factor) > 1,
-        "one node holds one replica; topics that are created automatically will fail.",
-    ),
     "log.preallocate": (_is(True), "segments are not preallocated."),
     "transaction.two.phase.commit.enable": (
         _is(True),

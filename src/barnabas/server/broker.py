@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from barnabas.config.broker import BrokerConfig
 from barnabas.metadata.controller.decision import ControllerSettings, Deciding
-from barnabas.metadata.controller.producer_ids import allocate_producer_ids
+from barnabas.client.internode import Connector
+from barnabas.server.controller.channel import ControllerChannel, Signal
+from barnabas.server.controller.controller import Controller
+from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.partition import Partition
 from barnabas.ports import Clock, Executor, Ports
@@ -47,6 +50,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 T = TypeVar("T")
+PRODUCER_IDS_TIMEOUT_MS = 5_000
 TOO_MANY_CONFIGS = "a DescribeConfigs is refused in part: ask for fewer resources at once"
 
 
@@ -90,6 +94,17 @@ class Broker:
         self.writer = replica_manager.writer
         self.metadata = metadata
         self.settings = settings
+        #: The epoch of this process' registration as a broker; -1 before, and without that role.
+        self.broker_epoch = -1
+        self.has_controller_role = "controller" in config.process_roles
+        #: Whether this node was the only voter when it started.
+        self.sole_voter = metadata.active
+        self.connector = Connector(ports, config)
+        #: Fired whenever `image` has changed.
+        self.published = Signal(self.clock)
+        metadata.subscribe(lambda *_: self.published.fire())
+        #: Bytes of the requests that are being forwarded.
+        self.forwarding_bytes = 0
         self.partitions = replica_manager.partitions
         self.allowed = Authorization(authorizer)
         self.quotas = quotas
@@ -128,6 +143,8 @@ class Broker:
         self.large_change = asyncio.Lock()
         metadata.admit = ConfigSizeLimit(self).admit
         self.too_many_configs = Refusals(ports.clock, TOO_MANY_CONFIGS)
+        self.controller_role = Controller(self)
+        self.controller = ControllerChannel(metadata, self.connector, self.controller_role.handle)
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 
@@ -169,6 +186,8 @@ class Broker:
     async def stop(self) -> None:
         """Send away who waits for a coordinator, and cancel what still runs."""
         self.coordinators.stop()
+        self.controller_role.stop()
+        self.controller.close()
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -184,9 +203,9 @@ class Broker:
     # -- metadata --------------------------------------------------------------------------------
 
     async def submit(self, decide: Callable[[MetadataImage], Deciding[T]]) -> T:
-        """Let the active controller decide; returns its reply once the records are committed.
+        """Decide as the active controller; returns the reply once the records are committed.
 
-        Raises `KafkaError`.
+        Raises `KafkaError`, NOT_CONTROLLER on any other node: those use `controller`, the channel.
         """
         return await self.metadata.submit(decide, self.slices.run)
 
@@ -220,9 +239,16 @@ class Broker:
         """A random UUID in the usual text form, as in the ids of group members."""
         return to_hyphenated(self._random_bytes(16))
 
-    def random_broker_id(self) -> int:
-        """Any broker takes requests for the controller; -1 without a live one."""
-        alive = [b.id for b in self.image.cluster.brokers.values() if not b.fenced]
+    def controller_for_clients(self) -> int:
+        """The broker that clients should send administrative requests to; -1 without a live one.
+
+        Any broker forwards them; the one beside the active controller need not.
+        """
+        brokers = self.image.cluster.brokers
+        for node_id in (self.metadata.controller.node_id, self.node_id):
+            if node_id in brokers and brokers[node_id].active:
+                return node_id
+        alive = [b.id for b in brokers.values() if not b.fenced]
         return alive[self._random_below(len(alive))] if alive else -1
 
     def offline_replicas(self, topic: str, index: int, partition: Partition) -> list[int]:
@@ -242,12 +268,15 @@ class Broker:
         return Mutations(self.quotas, self.clock, request, strict_from=strict_from)
 
     async def _allocate_producer_ids(self) -> tuple[int, int]:
-        registration = self.image.cluster.brokers.get(self.node_id)
-        if registration is None:
-            # Unregistered: producers try again until the next start has registered this node.
+        request = AllocateProducerIdsRequest(self.node_id, self.broker_epoch)
+        try:
+            response = await self.controller.send(
+                request, AllocateProducerIdsResponse, timeout_ms=PRODUCER_IDS_TIMEOUT_MS
+            )
+        except KafkaError as error:
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, error.message) from error
+        if response.error_code:  # producers try again
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        request = AllocateProducerIdsRequest(self.node_id, registration.epoch)
-        response = await self.submit(lambda image: allocate_producer_ids(image, request))
         return response.producer_id_start, response.producer_id_len
 
     # -- storage ---------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""A node: broker and controller in one process, from its directories to its listeners."""
+"""A node: a broker, a controller or both in one process, from its directories to its listeners."""
 
 from __future__ import annotations
 
@@ -23,10 +23,11 @@ from barnabas.ports import Ports, Timer
 from barnabas.raft.types import Endpoint as VoterEndpoint
 from barnabas.replication.kraft import make_kraft
 from barnabas.replication.metadata_log import MetadataLog
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.security.authorizer import AllowAll, Authorizer
 from barnabas.server.broker import Broker
 from barnabas.server.controller.config_schema import NodeConfigSchema
-from barnabas.server.controller.registration import Registration
+from barnabas.server.controller.lifecycle import Lifecycle
 from barnabas.server.monitoring.health import Stage
 from barnabas.server.monitoring.loop_watch import LoopWatch
 from barnabas.server.network.errors import opening
@@ -54,7 +55,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-METADATA_DIRECTORY: Final = "__cluster_metadata-0"
 OFFLINE: Final = (
     "log directory %s is offline: %s. Its partitions answer KAFKA_STORAGE_ERROR; nothing "
     "acknowledged is lost. Make room or replace the disk, then restart the node."
@@ -92,7 +92,8 @@ class Node:
         self._metadata: MetadataLog | None = None
         self._broker: Broker | None = None
         self._manager: LogManager
-        self._registration: Registration
+        self._lifecycle: Lifecycle | None = None
+        self._starting: asyncio.Timeout | None = None
         self._sweeper: Timer | None = None
         self._space: DiskSpace | None = None
         self._stopping = False
@@ -111,9 +112,9 @@ class Node:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Where clients reach the first broker listener."""
+        """Where the first broker listener is; without that role, the first of the controller."""
         for context in self.listeners:
-            if not context.controller and context.socket is not None:
+            if context.socket and context.controller != ("broker" in self.config.process_roles):
                 return context.socket.address
         raise RuntimeError("the node is not started")
 
@@ -159,81 +160,120 @@ class Node:
     @property
     def broker_epoch(self) -> int:
         """Epoch of this process' registration, -1 before."""
-        return self._registration.broker_epoch if self._broker is not None else -1
+        return self._broker.broker_epoch if self._broker is not None else -1
 
     # -- start -----------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """From the files on disk to open listeners and a registered, unfenced broker.
+        """From the files on disk to open listeners and, with the broker role, an unfenced broker.
 
-        Raises `BadDirectory`, `BlockingIOError` (another process uses a directory), `KafkaError`,
-        `OSError`, `CannotListen` among others.
+        Waits for as long as the cluster has no active controller, and may be cancelled; `stop` must
+        follow in any case. Raises `BadDirectory`, `BlockingIOError` (another process uses a
+        directory), `KafkaError`, `OSError`, `CannotListen` among others.
         """
-        ports, config = self._ports, self.config
-        self.failed = asyncio.get_running_loop().create_future()
+        failed = self.failed = asyncio.get_running_loop().create_future()
+        try:
+            async with asyncio.timeout(None) as self._starting:
+                await self._start()
+        except TimeoutError:
+            if not failed.done():
+                raise
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, failed.result()) from None
+        finally:
+            self._starting = None
+        self.stage = Stage.RUNNING
+
+    async def _start(self) -> None:
         await self._open_monitor()
         await self._open_directories()
-        scheduler = Scheduler(self._ports.clock, asyncio.get_running_loop().call_soon)
-        manager, maintenance = self._make_manager(scheduler)
+        broker = await self._open_store()
+        metadata, roles = broker.metadata, self.config.process_roles
+        lifecycle = self._lifecycle = Lifecycle(
+            broker, self._ports.random.bytes(16), self._cordoned, self._fail
+        )
+        # The controller's listeners come first: the voters need each other to elect a leader.
+        listeners = self._listeners = SocketServer(
+            broker, self._ports.network, self._max_connections
+        )
+        await listeners.open_for_controller()
+        self._sweep()
+        controllers = listeners.advertised(self._hostname, controller=True)
+        if "controller" in roles:
+            endpoints = tuple(VoterEndpoint(e.name, e.host, e.port) for e in controllers)
+            broker.controller_endpoints = endpoints
+            metadata.advertise(endpoints)
+        await metadata.caught_up()
+        refused = support.dynamic_refusals(broker.config)
+        if refused:
+            raise ConfigError(*refused)
+        if "controller" in roles:
+            await lifecycle.register_controller(controllers)
+        if "broker" in roles:
+            await self._start_broker(listeners, lifecycle)
+        self._space = DiskSpace(self._opened.all, self._ports.clock, self._ports.executor)
+        self._space.start()
+
+    async def _open_store(self) -> Broker:
+        """Load the logs' directories, open the metadata store, and make the services over both."""
+        ports, config, home = self._ports, self.config, self._opened.metadata
+        scheduler = Scheduler(ports.clock, asyncio.get_running_loop().call_soon)
+        manager = self._make_manager(scheduler)
         replica_manager = self._replica_manager = ReplicaManager(config, manager)
         await ports.executor.run(lambda: manager.load(self._opened.logs))
-        if self._opened.metadata.offline is not None:
-            raise self._opened.metadata.offline
-        metadata = self._metadata = self._make_metadata_log(manager)
+        if home.offline is not None:
+            raise home.offline
+        assert home.meta is not None
+        assert home.meta.directory_id is not None
+        metadata = self._metadata = make_kraft(
+            config,
+            ports,
+            log_directory=home.path,
+            directory_id=home.meta.directory_id,
+            cluster_id=self.cluster_id,
+            bootstrap=bootstrap_of(home),
+            clean=home.clean,
+            on_failed=self._metadata_failed,
+        )
         quotas = Quotas(config, ports.clock)
         metadata.subscribe(replica_manager.publish)
         metadata.subscribe(quotas.publish)
-        settings = self._controller_settings(replica_manager)
-        registration = self._registration = Registration(
-            config, settings, metadata, ports.clock, ports.random.bytes(16), self._cordoned
-        )
-        placements = DirectoryAssignments(
-            config.node_id, manager, lambda: metadata.image, registration.report_placements
-        )
         await metadata.start()
-        await self._sort_out(placements)
-        refused = support.dynamic_refusals(replica_manager.config)
-        if refused:
-            raise ConfigError(*refused)
-        await placements.settle_doubles()
-        await replica_manager.set_strays_aside()
         self._broker = Broker(
             replica_manager,
             ports,
             metadata,
-            settings,
+            self._controller_settings(replica_manager),
             self._authorizer,
             quotas,
             scheduler,
             on_storage_failure=self._read_failed,
         )
-        listeners = self._listeners = SocketServer(
-            self._broker, ports.network, self._max_connections
-        )
         replica_manager.on_config = self._config_changed
+        return self._broker
+
+    async def _start_broker(self, listeners: SocketServer, lifecycle: Lifecycle) -> None:
+        """The metadata has caught up: register, make the logs match it, and ask to be unfenced."""
+        broker, manager, replica_manager = self.broker, self._manager, self._replica_manager
+        placements = DirectoryAssignments(
+            broker.node_id, manager, lambda: broker.image, lifecycle.report_placements
+        )
+        await self._sort_out(placements)
         await listeners.open()
-        controllers = listeners.advertised(self._hostname, controller=True)
-        self._broker.controller_endpoints = tuple(
-            VoterEndpoint(e.name, e.host, e.port) for e in controllers
-        )
-        metadata.advertise(self._broker.controller_endpoints)
         used = manager.live
-        await registration.register(
-            brokers=listeners.advertised(self._hostname, controller=False),
-            controllers=controllers,
-            directories=_ids_of(used),
-            previous_epoch=previous_epoch(self._opened.logs),
+        await lifecycle.register_broker(
+            listeners.advertised(self._hostname, controller=False),
+            _ids_of(used),
+            previous_epoch(self._opened.logs),
         )
-        await registration.report_offline(_ids_of(d for d in used if d.offline is not None))
+        await placements.settle_doubles()
+        await replica_manager.set_strays_aside()
+        lifecycle.report_offline(_ids_of(d for d in used if d.offline is not None))
         await replica_manager.make_missing()
         manager.on_made = lambda keys: self._placed(placements, keys)
         await placements.report_all()
-        await registration.unfence()
-        registration.follow(self._broker.spawn)
+        await lifecycle.unfence()
         listeners.serve()
-        maintenance.start()
-        self._begin_upkeep(manager, metadata)
-        self.stage = Stage.RUNNING
+        self._begin_upkeep(manager, broker.metadata)
 
     async def listen_beside(self, name: str, handlers: Broker) -> ListenerContext:
         """See `SocketServer.open_beside`; only while the node runs."""
@@ -242,9 +282,9 @@ class Node:
 
     def _begin_upkeep(self, manager: LogManager, metadata: MetadataLog) -> None:
         """What a running node does of its own accord."""
+        assert self._maintenance is not None
+        self._maintenance.start()
         self.broker.coordinators.start()
-        self._space = DiskSpace(self._opened.all, self._ports.clock, self._ports.executor)
-        self._space.start()
         if self.config.get_bool("log.cleaner.enable"):
             self._cleaner = make_cleaner(
                 manager,
@@ -254,7 +294,6 @@ class Node:
             )
             metadata.subscribe(partial(follow_configs, self._cleaner))
             self._cleaner.start()
-        self._sweep()
 
     async def _open_directories(self) -> None:
         config, ports, wanted = self.config, self._ports, self._wanted_cluster_id
@@ -295,7 +334,7 @@ class Node:
         assert self._directories is not None
         return self._directories
 
-    def _make_manager(self, scheduler: Scheduler) -> tuple[LogManager, LogMaintenance]:
+    def _make_manager(self, scheduler: Scheduler) -> LogManager:
         ports, config = self._ports, self.config
         manager = LogManager(
             ports.disk,
@@ -320,23 +359,7 @@ class Node:
         )
         self._maintenance = LogMaintenance(manager, intervals)
         self._manager = manager
-        return manager, self._maintenance
-
-    def _make_metadata_log(self, manager: LogManager) -> MetadataLog:
-        home = self._opened.metadata
-        assert home.meta is not None
-        assert home.meta.directory_id is not None
-        del manager
-        return make_kraft(
-            self.config,
-            self._ports,
-            log_directory=home.path,
-            directory_id=home.meta.directory_id,
-            cluster_id=self.cluster_id,
-            bootstrap=bootstrap_of(home),
-            clean=home.clean,
-            on_failed=self._metadata_failed,
-        )
+        return manager
 
     def _controller_settings(self, replica_manager: ReplicaManager) -> ControllerSettings:
         config = self.config
@@ -357,7 +380,8 @@ class Node:
     def _config_changed(self) -> None:
         if self._listeners is not None and self.stage is Stage.RUNNING:
             self._listeners.changed()
-            self.broker.spawn(self._registration.report_cordoned())
+            if self._lifecycle is not None:
+                self._lifecycle.report_cordoned()
 
     # -- while running ---------------------------------------------------------------------------
 
@@ -397,8 +421,8 @@ class Node:
             self._fail(f"every log directory is offline, the last one is {home.path}: {error}")
         else:
             log.error(OFFLINE, home.path, error)
-            if self._broker is not None and self._registration.broker_epoch >= 0:
-                self._broker.spawn(self._registration.report_offline(_ids_of([home])))
+            if self._lifecycle is not None:
+                self._lifecycle.report_offline(_ids_of([home]))
 
     def _metadata_failed(self, error: BaseException) -> None:
         self._fail(f"the metadata log in {self._opened.metadata.path} failed: {error}")
@@ -407,15 +431,22 @@ class Node:
         if not self._stopping and self.failed is not None and not self.failed.done():
             log.critical("the node stops: %s", reason)
             self.failed.set_result(reason)
+            if self._starting is not None:
+                self._starting.reschedule(0)
 
     # -- stop ------------------------------------------------------------------------------------
 
     async def stop(self) -> None:
-        """The clean stop: no new requests, everything durable, the clean-shutdown marker."""
+        """The clean stop: hand over partitions and the quorum's lead, close, make everything durable."""
         if self._stopping:
             return
         self._stopping = True
+        running = self.stage is Stage.RUNNING and not (self.failed and self.failed.done())
         self.stage = Stage.STOPPING
+        if self._lifecycle is not None and running:
+            await self._lifecycle.shut_down()
+        if self._metadata is not None and self._broker is not None:
+            await self._metadata.resign()
         if self._sweeper is not None:
             self._sweeper.cancel()
         if self._space is not None:
@@ -424,7 +455,7 @@ class Node:
             self._listeners.close()
         if self._broker is not None:
             await self._broker.stop()
-        if self._metadata is not None and self._started(self._metadata):
+        if self._metadata is not None:
             await self._metadata.stop()
         if self._maintenance is not None and self._directories is not None:
             await self._replica_manager.stop()
@@ -432,10 +463,6 @@ class Node:
             self._directories.unlock()
         if self._monitor is not None:
             self._monitor.close()
-
-    @staticmethod
-    def _started(metadata: MetadataLog) -> bool:
-        return metadata.leader_id >= 0
 
     async def _close_logs(self, maintenance: LogMaintenance) -> None:
         if self._cleaner is not None:

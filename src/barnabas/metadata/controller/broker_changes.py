@@ -25,11 +25,18 @@ Selection = Callable[[Partition], bool]
 
 
 def fence_broker(
-    image: MetadataImage, settings: ControllerSettings, broker_id: int
+    image: MetadataImage, settings: ControllerSettings, broker_id: int, *, allow_unclean: bool = True
 ) -> list[Message]:
-    """The broker leaves every ISR and loses its leaderships."""
+    """The broker leaves every ISR and loses its leaderships.
+
+    Without `allow_unclean` no topic gets an unclean election, whatever it is configured to.
+    """
     broker = image.cluster.brokers[broker_id]
-    records: list[Message] = [*_leave_isrs(image, settings, broker_id)]
+    records: list[Message] = [
+        *partition_updates(
+            image, settings, lambda p: broker_id in p.isr, removed=broker_id, allow_unclean=allow_unclean
+        )
+    ]
     records.append(
         BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=broker.epoch, fenced=FENCE)
     )
@@ -134,6 +141,7 @@ def partition_updates(
     removed: int = NO_LEADER,
     added: int = NO_LEADER,
     unclean_shutdown: int = NO_LEADER,
+    allow_unclean: bool = True,
 ) -> Iterator[PartitionChangeRecord]:
     """New leaders and ISRs of the selected partitions, on the image as it is.
 
@@ -145,7 +153,7 @@ def partition_updates(
         if not chosen:
             continue
         min_isr = effective_min_isr(image, settings, topic)
-        unclean = unclean_election_enabled(image, settings, topic)
+        unclean = allow_unclean and unclean_election_enabled(image, settings, topic)
         for number, partition in chosen:
             change = begin_change(
                 image,

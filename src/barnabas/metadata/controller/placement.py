@@ -63,7 +63,7 @@ def place(
     if replication_factor > racks.broker_count:
         raise _refused(
             f"the replication factor {replication_factor} is larger than the number of usable "
-            f"brokers, {racks.broker_count}"
+            f"brokers, {racks.broker_count}; start more brokers or ask for fewer replicas"
         )
     return (racks.next_replicas(replication_factor) for _ in range(partitions))
 

@@ -13,11 +13,12 @@ UNKNOWN_OFFSET = (1 << 63) - 1
 
 
 class _Session:
-    __slots__ = ("contact_ms", "epoch", "metadata_offset", "registered_at", "shutdown_at")
+    __slots__ = ("contact_ms", "epoch", "heartbeats", "metadata_offset", "registered_at", "shutdown_at")
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
         self.contact_ms: int | None = None
+        self.heartbeats = 0
         self.metadata_offset = -1
         self.registered_at = UNKNOWN_OFFSET
         self.shutdown_at = -1
@@ -45,6 +46,8 @@ class BrokerSessions:
         for broker in image.cluster.brokers.values():
             session = self._sessions[broker.id] = _Session(broker.epoch)
             session.registered_at = image.provenance.offset
+            if broker.in_controlled_shutdown and not broker.fenced:
+                session.shutdown_at = image.provenance.offset
             if not broker.fenced and broker.id != own_broker_id:
                 session.contact_ms = now_ms
 
@@ -75,7 +78,30 @@ class BrokerSessions:
         if session is None or session.epoch != epoch:
             session = self._sessions[broker_id] = _Session(epoch)
         session.contact_ms = now_ms
+        session.heartbeats += 1
         session.metadata_offset = metadata_offset
+
+    def applied(self, broker_id: int, metadata_offset: int) -> None:
+        """A broker is known to have applied the metadata this far, without a heartbeat."""
+        session = self._sessions.get(broker_id)
+        if session is not None:
+            session.metadata_offset = max(session.metadata_offset, metadata_offset)
+
+    def keep_alive(self, broker_id: int, now_ms: int) -> None:
+        """A broker with a session is known to be alive, without a heartbeat."""
+        session = self._sessions.get(broker_id)
+        if session is not None and session.contact_ms is not None:
+            session.contact_ms = now_ms
+
+    def extend(self, now_ms: int) -> None:
+        """Begin every running session anew."""
+        for broker_id in self._sessions:
+            self.keep_alive(broker_id, now_ms)
+
+    def heartbeats(self, broker_id: int) -> int:
+        """How many heartbeats of a broker's current epoch this controller has had."""
+        session = self._sessions.get(broker_id)
+        return 0 if session is None else session.heartbeats
 
     def end(self, broker_id: int) -> None:
         """Forget when a broker was last heard: it was fenced, or is gone."""

@@ -11,6 +11,7 @@ from barnabas.config.own import AUTO_CREATE_WAIT_MS
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
 from barnabas.server.controller.topic_creation import create
 from barnabas.server.coordinators.internal_topics import ensure_topic
+from barnabas.server.requests.request import Origin
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 
@@ -78,7 +79,8 @@ class AutoCreation:
             return
         if wanted:
             self._under_way.update(dict.fromkeys(wanted, loop.create_future()))
-            broker.spawn(self._create(wanted, broker.mutations(request, strict_from=0)))
+            origin = Origin(request.principal, request.client_host, request.client_id)
+            broker.spawn(self._create(wanted, origin, broker.mutations(request, strict_from=0)))
         await self._wait(names)
 
     async def create_internal(self, name: str) -> None:
@@ -115,18 +117,30 @@ class AutoCreation:
             for each in left:
                 each.remove_done_callback(made)
 
-    async def _create(self, names: list[str], mutations: Mutations) -> None:
+    async def _create(self, names: list[str], origin: Origin, mutations: Mutations) -> None:
         broker = self._broker
+        # As in Kafka, a broker's own settings count where it has any; else the controller's.
+        partitions, factor = (
+            broker.config.get_int(name) if broker.config.is_set(name) else -1
+            for name in ("num.partitions", "default.replication.factor")
+        )
         request = CreateTopicsRequest(
-            topics=[CreatableTopic(name, -1, -1) for name in names], validate_only=False
+            topics=[CreatableTopic(name, partitions, factor) for name in names], validate_only=False
         )
         try:
-            response = await create(broker, request, mutations.take)
+            response = None
+            if not broker.metadata.active:
+                from barnabas.server.controller.forwarding import forward_as
+
+                response = await forward_as(broker, origin, request, CreateTopicsRequest.VERSIONS[1])
+            response = response or await create(broker, request, mutations.take)
             _, refused = await broker.slices.split(
                 lambda topic: topic.error_code in _THERE, response.topics
             )
             if refused:
                 self._refusals.tell(len(refused), refused[0].name, refused[0].error_message)
+        except KafkaError as error:
+            self._refusals.tell(len(names), names[0], error.message)
         finally:
             self._done(names)
 
@@ -134,7 +148,7 @@ class AutoCreation:
         try:
             await ensure_topic(self._broker, name)
         except KafkaError as error:
-            self._refusals.tell(1, name, str(error))
+            self._refusals.tell(1, name, error.message or str(error))
         finally:
             self._done([name])
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from barnabas.metadata.controller.configs import check_request
@@ -11,6 +12,7 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.security.operations import Operation
 from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.controller.forwarding import forward
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -128,14 +130,44 @@ async def in_order(
     return await broker.slices.map(lambda answer: next(rest) if answer is None else answer, settled)
 
 
+async def _forward(
+    broker: Broker,
+    request: Request,
+    message: Any,
+    change: Callable[[Sequence[Any], MetadataImage], Decision[Any]],
+) -> list[Any] | None:
+    """As `forwarding.forward`, after the checks of broker configs that only this node can make."""
+    resources, found = message.resources, {}
+    async for each in broker.slices.each(resources):
+        if each.resource_type == BROKER:
+            (answer,) = change([each], broker.image).response.responses
+            if answer.error_code:
+                found[each.resource_type, each.resource_name] = answer
+    rest = copy(message)
+    rest.resources = [r for r in resources if (r.resource_type, r.resource_name) not in found]
+    if rest.resources:
+        response = await forward(broker, request, rest)
+        if response is None:
+            return None
+        found |= {(r.resource_type, r.resource_name): r for r in response.responses}
+    try:
+        return [found[r.resource_type, r.resource_name] for r in resources]
+    except KeyError:
+        raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, "The controller left it out.") from None
+
+
 async def decide(
     broker: Broker,
-    resources: Sequence[R],
+    request: Request,
+    message: Any,
     change: Callable[[Sequence[R], MetadataImage], Decision[Any]],
     count: Callable[[Sequence[R], MetadataImage], int],
     make: Callable[[int, str | None, int, str], Answer],
 ) -> list[Answer]:
-    """The controller's answers to what is left for it."""
+    """The controller's answers to the resources of `message`, in their order."""
+    resources: Sequence[R] = message.resources
+    if not resources:
+        return []
 
     def refuse(part: Sequence[R], error: KafkaError) -> list[Answer]:
         return [make(error.code, error.message, r.resource_type, r.resource_name) for r in part]
@@ -144,6 +176,13 @@ async def decide(
         decision = change(part, image)
         return decision._replace(response=decision.response.responses)
 
+    if not (broker.metadata.active or request.connection.on_controller):
+        try:
+            forwarded = await _forward(broker, request, message, change)
+        except KafkaError as error:
+            return refuse(resources, error)
+        if forwarded is not None:
+            return forwarded
     answers = await decide_in_parts(
         broker,
         resources,

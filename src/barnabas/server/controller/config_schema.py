@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from barnabas.config import definitions, describe, topics
-from barnabas.config.alter import key_of, validate_broker_configs
+from barnabas.config.alter import key_of, validate_broker_configs, validate_single_values
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.groups import validate_client_metrics_configs, validate_group_configs
 from barnabas.metadata.image.configs import BROKER, CLIENT_METRICS, GROUP, TOPIC
@@ -27,6 +27,8 @@ class NodeConfigSchema:
         config = self._config()
         if resource_type == TOPIC:
             topics.validate_topic_configs(config, new, old)
+        elif resource_type == BROKER and resource_name not in ("", str(config.node_id)):
+            validate_single_values(new, per_broker=True)  # that broker has checked the rest
         elif resource_type == BROKER:
             validate_broker_configs(config, new, per_broker=bool(resource_name))
         elif resource_type == GROUP:

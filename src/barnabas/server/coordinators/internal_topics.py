@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from barnabas.metadata.controller.topics import create_topics
+from barnabas.client.errors import error_code
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import (
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
+from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
 
 if TYPE_CHECKING:
-    from barnabas.metadata.controller.decision import Decision
-    from barnabas.metadata.image import MetadataImage
     from barnabas.server.broker import Broker
-    from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
 
+#: How long a new topic may take to show in this broker's metadata.
+VISIBLE_MS: Final = 5_000
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 TRANSACTION_STATE: Final = "__transaction_state"
 
@@ -36,31 +36,40 @@ def partitions_wanted(broker: Broker, topic: str) -> int:
     return broker.config.get_int(_SHAPES[topic][0])
 
 
-async def ensure_topic(broker: Broker, topic: str) -> None:
-    """Make an internal topic unless it is there.
+def replication_factor(broker: Broker, topic: str) -> int:
+    """Replicas that an internal topic gets when it is made.
 
-    With as many replicas as there are brokers, where the configuration wants more: a single node
-    serves groups and transactions without a change of Kafka's defaults. Raises `KafkaError`.
+    A cluster gets what is configured, and waits for that many brokers: the first one to start must
+    not settle for less. Only a node that is the whole cluster makes do with one, so that it serves
+    groups and transactions with Kafka's defaults.
     """
+    cluster, own = broker.image.cluster, {broker.node_id}
+    alone = broker.sole_voter and cluster.brokers.keys() | cluster.controllers.keys() <= own
+    return 1 if alone else broker.config.get_int(_SHAPES[topic][1])
+
+
+async def ensure_topic(broker: Broker, topic: str) -> None:
+    """Have the controller make an internal topic unless it is there. Raises `KafkaError`."""
     if topic in broker.image.topics.by_name:
         return
-
-    def decide(image: MetadataImage) -> Decision[CreateTopicsResponse]:
-        alive = sum(not registered.fenced for registered in image.cluster.brokers.values())
-        wanted = broker.config.get_int(_SHAPES[topic][1])
-        creatable = CreatableTopic(
-            topic,
-            partitions_wanted(broker, topic),
-            max(1, min(wanted, alive)),
-            configs=[CreatableTopicConfig(name, value) for name, value in _configs(broker, topic)],
-        )
-        request = CreateTopicsRequest([creatable], validate_only=False)
-        return create_topics(image, broker.settings, request)
-
-    response = await broker.submit(decide)
-    made = response.topics[0]
-    if made.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
-        raise KafkaError(ErrorCode(made.error_code), made.error_message or "")
+    factor = replication_factor(broker, topic)
+    creatable = CreatableTopic(
+        topic,
+        partitions_wanted(broker, topic),
+        factor,
+        configs=[CreatableTopicConfig(name, value) for name, value in _configs(broker, topic)],
+    )
+    request = CreateTopicsRequest([creatable], validate_only=False)
+    for made in (await broker.controller.send(request, CreateTopicsResponse)).topics:
+        if made.error_code == ErrorCode.INVALID_REPLICATION_FACTOR:
+            raise KafkaError(
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"{_SHAPES[topic][1]}={factor} needs {factor} brokers and the cluster has "
+                f"{len(broker.image.cluster.brokers)}: start more, or lower the setting.",
+            )
+        if made.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS):
+            raise KafkaError(error_code(made.error_code), made.error_message or "")
+    await broker.published.until(lambda: topic in broker.image.topics.by_name, VISIBLE_MS)
 
 
 def _configs(broker: Broker, topic: str) -> list[tuple[str, str]]:

@@ -33,7 +33,7 @@ async def handle(
     left, settled = await for_controller(
         broker, request, resources, None, AlterConfigsResourceResponse
     )
-    settings, forwarded = broker.settings, not request.connection.on_controller
+    settings, forwarded = broker.settings, request.via_broker
 
     def change(
         part: Sequence[AlterConfigsResource], image: MetadataImage
@@ -45,7 +45,6 @@ async def handle(
         asked = AlterConfigsRequest(list(part))
         return len(alter_configs(image, settings, asked, forwarded=forwarded).records)
 
-    answers = (
-        await decide(broker, left, change, count, AlterConfigsResourceResponse) if left else ()
-    )
+    message.resources = left
+    answers = await decide(broker, request, message, change, count, AlterConfigsResourceResponse)
     return AlterConfigsResponse(responses=await in_order(broker, settled, answers))

@@ -52,7 +52,7 @@ async def handle(
         ]
     mutations = broker.mutations(request, strict_from=QUOTA_ERROR_FROM)
     response = await create(
-        broker, message, mutations.take, forwarded=not request.connection.on_controller
+        broker, message, mutations.take, forwarded=request.via_broker
     )
     async for result in broker.slices.each(response.topics):
         if not broker.allowed.topic(request, Operation.DESCRIBE_CONFIGS, result.name):

@@ -45,7 +45,7 @@ async def handle(
     left, settled = await for_controller(
         broker, request, resources, change_levels, AlterConfigsResourceResponse
     )
-    settings, forwarded = broker.settings, not request.connection.on_controller
+    settings, forwarded = broker.settings, request.via_broker
 
     def change(
         part: Sequence[AlterConfigsResource], image: MetadataImage
@@ -57,7 +57,6 @@ async def handle(
         asked = IncrementalAlterConfigsRequest(list(part))
         return len(incremental_alter_configs(image, settings, asked, forwarded=forwarded).records)
 
-    answers = (
-        await decide(broker, left, change, count, AlterConfigsResourceResponse) if left else ()
-    )
+    message.resources = left
+    answers = await decide(broker, request, message, change, count, AlterConfigsResourceResponse)
     return IncrementalAlterConfigsResponse(responses=await in_order(broker, settled, answers))

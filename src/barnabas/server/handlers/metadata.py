@@ -162,7 +162,7 @@ def _answer(
             for n in broker.nodes(request.connection)
         ],
         cluster_id=broker.cluster_id,
-        controller_id=broker.random_broker_id(),
+        controller_id=broker.controller_for_clients(),
         topics=answers,
         cluster_authorized_operations=cluster_operations,
     )

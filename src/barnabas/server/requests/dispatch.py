@@ -1,8 +1,8 @@
 """From (API key, version) to the handler, and from the handler's answer to bytes.
 
 Two kinds of handlers: *raw* ones (Produce, Fetch) read the frame themselves; the others get a decoded
-message and return a message, a coroutine that will, or nothing when the request is answered by its
-ticket (`coordinators/tickets.py`).
+message and return a message, a coroutine that will, or nothing when the request is answered through
+a handle (`coordinators/response_handles.py`).
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.ports import Buffer, Span
-from barnabas.server.handlers import DECODED, DEFERRED, GATED, RAW, REPEATED
+from barnabas.server.handlers import DECODED, DEFERRED, GATED, PARTLY_FORWARDED, RAW, REPEATED
 from barnabas.server.requests.request import Payload, Request
 from barnabas.server.scheduling.meter import Longest, Metered
 from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire import codec
 from barnabas.wire.apis import API, Api
-from barnabas.wire.errors import ErrorCode, ProtocolError
+from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.message import Message
 
 if TYPE_CHECKING:
@@ -91,7 +91,10 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
         if api.key in RAW:
             entry.handle = partial(_load(RAW[api.key]), broker)
         else:
-            entry.handle = _message_entry(broker, api, _load(DECODED[api.key]), flexible)
+            handler = _load(DECODED[api.key])
+            if api.forwarded and api.key not in PARTLY_FORWARDED:
+                handler = _forwarding(handler)
+            entry.handle = _message_entry(broker, api, handler, flexible)
             if api.key in REPEATED:
                 entry.handle = _repeated_entry(broker, api, request.api_version, entry.handle)
             elif api.key in DEFERRED:
@@ -99,7 +102,7 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
             elif api.key in GATED:
                 from barnabas.server.requests.response_limiter import gated_entry
 
-                entry.handle = gated_entry(broker, _load(DECODED[api.key]), entry.handle)
+                entry.handle = gated_entry(broker, handler, entry.handle)
         return entry.handle(request)
 
     entry = Entry(first, flexible, broker.recorder.of(api.key))
@@ -108,6 +111,32 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
 
 def _load(name: str) -> Callable[..., Any]:
     handle: Callable[..., Any] = import_module(name).handle
+    return handle
+
+
+def _forwarding(handler: MessageHandler) -> MessageHandler:
+    """A handler that runs here on the active controller or a controller listener; otherwise the
+    request goes to the active controller."""
+
+    def handle(
+        broker: Broker, request: Request, message: Any
+    ) -> Message | Coroutine[Any, Any, Message | None] | None:
+        if broker.metadata.active or request.connection.on_controller:
+            return handler(broker, request, message)
+        return forwarded(broker, request, message)
+
+    async def forwarded(broker: Broker, request: Request, message: Message) -> Message | None:
+        from barnabas.server.controller.forwarding import forward, refusal
+
+        try:
+            response: Message | None = await forward(broker, request, message)
+        except KafkaError as error:
+            return refusal(message, error)
+        if response is not None:
+            return response
+        result = handler(broker, request, message)
+        return result if result is None or isinstance(result, Message) else await result
+
     return handle
 
 

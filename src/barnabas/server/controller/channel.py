@@ -1,0 +1,166 @@
+"""The way from a node to the active controller, whether that is this process or another."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+
+from barnabas.client.errors import ClientError
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
+
+if TYPE_CHECKING:
+    from barnabas.client.internode import Connector, Peer
+    from barnabas.ports import Clock
+    from barnabas.replication.store import ActiveController, MetadataStore
+
+Response = TypeVar("Response", bound=Message)
+
+RETRY_MS: Final = 50
+TIMEOUT_MS: Final = 60_000
+
+
+class Signal:
+    """An event that can be waited for with a time-out on the node's clock."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._waiters: dict[asyncio.Event, None] = {}
+
+    def fire(self) -> None:
+        """Wake those that wait now."""
+        for waiter in self._waiters:
+            waiter.set()
+
+    async def wait(self, timeout_ms: int | None = None) -> None:
+        """Return at the next `fire`, or after `timeout_ms`."""
+        waiter = asyncio.Event()
+        self._waiters[waiter] = None
+        timer = None if timeout_ms is None else self._clock.call_later(timeout_ms, waiter.set)
+        try:
+            await waiter.wait()
+        finally:
+            del self._waiters[waiter]
+            if timer is not None:
+                timer.cancel()
+
+    async def until(self, holds: Callable[[], bool], timeout_ms: int) -> bool:
+        """Check `holds` at each `fire`; whether it held within `timeout_ms`."""
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
+        while not holds():
+            left_ms = deadline_ms - self._clock.monotonic_ms()
+            if left_ms <= 0:
+                return False
+            await self.wait(left_ms)
+        return True
+
+
+class ControllerChannel:
+    """Sends typed requests to the active controller, and again while there is none.
+
+    Each API has a connection of its own, so that a heartbeat never waits behind a forwarded request.
+    `local` answers a request when this node is the active controller.
+    """
+
+    def __init__(
+        self,
+        store: MetadataStore,
+        connector: Connector,
+        local: Callable[[Message], Awaitable[Message]],
+    ) -> None:
+        self._store = store
+        self._connector = connector
+        self._clock = connector.ports.clock
+        self._local = local
+        self._peers: dict[int, Peer] = {}
+        self._closed = False
+        #: Fired when another node, or none, has become the active controller.
+        self.changed = Signal(self._clock)
+        store.on_controller_change(self._controller_changed)
+
+    async def send(
+        self, request: Message, response: type[Response], *, timeout_ms: int | None = TIMEOUT_MS
+    ) -> Response:
+        """The active controller's response; the caller looks at its error codes.
+
+        A request may be carried out twice if a response is lost. Raises KafkaError:
+        REQUEST_TIMED_OUT after `timeout_ms` (None: never), UNSUPPORTED_VERSION.
+        """
+
+        async def attempt() -> Response | None:
+            if self._store.active:
+                answer = cast(Response, await self._local(request))
+            else:
+                remote = await self.send_remote(request, response)
+                if remote is None:
+                    return None
+                answer = remote
+            return None if is_not_controller(answer) else answer
+
+        return await self.retry(attempt, timeout_ms)
+
+    async def retry(
+        self, attempt: Callable[[], Awaitable[Response | None]], timeout_ms: int | None
+    ) -> Response:
+        """Repeat `attempt` until it gives a response. Raises KafkaError REQUEST_TIMED_OUT."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as scope:
+                timer = None
+                if timeout_ms is not None:
+                    timer = self._clock.call_later(timeout_ms, lambda: scope.reschedule(0))
+                try:
+                    while (answer := await attempt()) is None:
+                        await self.changed.wait(RETRY_MS)
+                    return answer
+                finally:
+                    if timer is not None:
+                        timer.cancel()
+        raise KafkaError(
+            ErrorCode.REQUEST_TIMED_OUT,
+            "No active controller answered. A majority of the controllers must be running and "
+            "reachable; `barnabas cluster quorum` shows them.",
+        )
+
+    async def send_remote(self, request: Message, response: type[Response]) -> Response | None:
+        """One attempt at another node; None if no controller is known or it does not answer."""
+
+
+        endpoint = self._store.controller.endpoint
+        if endpoint is None or self._closed:
+            return None
+        peer = self._peers.get(request.API_KEY)
+        if peer is None:
+            peer = self._peers[request.API_KEY] = self._connector.peer(
+                endpoint.listener, endpoint.host, endpoint.port, purpose="controller-channel"
+            )
+        try:
+            return await peer.request(request, response)
+        except ClientError:
+            return None
+
+    def close(self) -> None:
+        """Close all connections for good."""
+        self._closed = True
+        self._disconnect()
+
+    def _controller_changed(self, controller: ActiveController) -> None:
+        del controller
+        self._disconnect()
+        self.changed.fire()
+
+    def _disconnect(self) -> None:
+        peers, self._peers = self._peers, {}
+        for peer in peers.values():
+            peer.close()
+
+
+def is_not_controller(response: Any) -> bool:
+    """Whether a response says that its sender is not the active controller."""
+    if response.API_KEY == _CREATE_TOPICS:
+        return any(topic.error_code == ErrorCode.NOT_CONTROLLER for topic in response.topics)
+    return bool(getattr(response, "error_code", 0) == ErrorCode.NOT_CONTROLLER)
+
+
+_CREATE_TOPICS: Final = 19

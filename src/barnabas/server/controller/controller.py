@@ -1,0 +1,258 @@
+"""The controller role: what the active controller does for brokers, and of its own accord.
+
+The decisions are in `metadata/controller/`. This is their shell: heartbeat sessions, timers and
+probes. Every node has one; it acts only while its store is active.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from barnabas.metadata.controller.decision import Deciding, Decision, free
+from barnabas.metadata.controller.heartbeat import heartbeat
+from barnabas.metadata.controller.producer_ids import allocate_producer_ids
+from barnabas.metadata.controller.registration import (
+    fence_stale,
+    register_broker,
+    register_controller,
+)
+from barnabas.metadata.controller.replica_directories import assign_replicas
+from barnabas.metadata.controller.sessions import BrokerSessions
+from barnabas.server.controller.fast_fencing import FastFencing
+from barnabas.wire.apis import API
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
+
+if TYPE_CHECKING:
+    from barnabas.metadata.delta import MetadataDelta
+    from barnabas.metadata.image import MetadataImage
+    from barnabas.ports import Timer
+    from barnabas.replication.store import ActiveController
+    from barnabas.server.broker import Broker
+    from barnabas.wire.messages.broker_heartbeat_request import BrokerHeartbeatRequest
+    from barnabas.wire.messages.broker_registration_request import BrokerRegistrationRequest
+
+log = logging.getLogger("barnabas.controller")
+
+T = TypeVar("T")
+#: Sessions are checked this often within one session timeout, as in Kafka.
+CHECKS_PER_SESSION: Final = 8
+REFUSAL_LOG_INTERVAL_MS: Final = 10_000
+
+
+class Controller:
+    """Answers the requests of brokers, fences those that are gone, and rebalances leaders."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._store = store = broker.metadata
+        self._settings = broker.settings
+        self._clock = broker.clock
+        self.sessions = BrokerSessions(broker.config.get_int("broker.session.timeout.ms"))
+        self.fast_fencing = FastFencing(broker, self.sessions, self.elect_unclean)
+        #: Brokers that were fenced because their session ran out, since this process started.
+        self.timed_out_heartbeats = 0
+        #: Changes of the active controller that this node has seen.
+        self.new_active_controllers = 0
+        #: Elections that this controller has made, from outside the ISR and from the ELR.
+        self.unclean_elections = self.elr_elections = 0
+        self._active_epoch = -1
+        self._next_refusal_ms = 0
+        self._timers: dict[str, Timer] = {}
+        self._stopped = False
+        store.subscribe(self._committed)
+        store.on_controller_change(self._controller_changed)
+        self._controller_changed(store.controller)
+
+    def stop(self) -> None:
+        """Cancel the timers for good."""
+        self._stopped = True
+        self.fast_fencing.stop()
+        self._cancel_timers()
+
+    # -- requests --------------------------------------------------------------------------------
+
+    async def handle(self, request: Any, version: int | None = None) -> Message:
+        """The response to a node's request; an error of the whole is in its `error_code`."""
+        api = API[request.API_KEY]
+        if api.name == "CreateTopics":
+            from barnabas.server.controller.topic_creation import create
+
+            return await create(self._broker, request, free)
+        try:
+            decide = self._decider(api.name, request, api.max_version if version is None else version)
+            return await self._submit(decide)
+        except KafkaError as error:
+            if api.name == "BrokerRegistration" and error.code is not ErrorCode.NOT_CONTROLLER:
+                self._note_refusal(request.broker_id, error)
+            response: Any = api.response()
+            response.error_code = error.code
+            return response  # type: ignore[no-any-return]
+
+    def _note_refusal(self, broker_id: int, error: KafkaError) -> None:
+        if self._now_ms() >= self._next_refusal_ms:
+            self._next_refusal_ms = self._now_ms() + REFUSAL_LOG_INTERVAL_MS
+            log.warning("broker %d may not register: %.300s", broker_id, error.message)
+
+    def _decider(
+        self, name: str, request: Any, version: int
+    ) -> Callable[[MetadataImage], Deciding[Message]]:
+        settings = self._settings
+        match name:
+            case "BrokerHeartbeat":
+                return partial(self._heartbeat, request)
+            case "BrokerRegistration":
+                return partial(self._register, request, version)
+            case "ControllerRegistration":
+                return lambda image: register_controller(image, request)
+            case "AllocateProducerIds":
+                return lambda image: allocate_producer_ids(image, request)
+            case "AssignReplicasToDirs":
+                return lambda image: assign_replicas(image, settings, request)
+            case "AlterPartition":
+                from barnabas.metadata.controller.isr_changes import alter_partition
+
+                return lambda image: alter_partition(image, settings, request)
+        raise TypeError(f"{name} is not a request to the controller")
+
+    async def _submit(self, decide: Callable[[MetadataImage], Deciding[T]]) -> T:
+        return await self._store.submit(decide, urgent=True)
+
+    def _heartbeat(
+        self, request: BrokerHeartbeatRequest, image: MetadataImage
+    ) -> Decision[Message]:
+        # The broker in this process sends no periodic heartbeats; its offset is the store's.
+        self.sessions.applied(self._broker.node_id, self._store.image.provenance.offset)
+        decision = heartbeat(image, self._settings, self.sessions, request, self._now_ms())
+        if decision.response.should_shut_down:
+            self.sessions.end(request.broker_id)
+        return decision
+
+    def _register(
+        self, request: BrokerRegistrationRequest, version: int, image: MetadataImage
+    ) -> Decision[Message]:
+        former = image.cluster.brokers.get(request.broker_id)
+        if (
+            former is not None
+            and not set(former.directories).isdisjoint(request.log_dirs)
+            and request.cluster_id == self._settings.cluster_id
+            and request.incarnation_id != former.incarnation_id
+            and not self.fast_fencing.is_connected(former.id)
+            and not self._is_own(former.id, former.epoch)
+        ):
+            # The new process holds the lock on the former one's directories, so that one is gone.
+            self.sessions.end(former.id)
+        if former is not None and self._is_own(former.id, former.epoch):
+            self.sessions.touch(former.id, former.epoch, image.provenance.offset, self._now_ms())
+        return register_broker(
+            image, self._settings, self.sessions, request, version=version, now_ms=self._now_ms()
+        )
+
+    def _is_own(self, broker_id: int, epoch: int) -> bool:
+        return broker_id == self._broker.node_id and epoch == self._broker.broker_epoch
+
+    def _now_ms(self) -> int:
+        return self._clock.monotonic_ms()
+
+    # -- activation ------------------------------------------------------------------------------
+
+    def _controller_changed(self, controller: ActiveController) -> None:
+        self.new_active_controllers += controller.node_id >= 0
+        epoch = controller.epoch if self._store.active else -1
+        if epoch == self._active_epoch or self._stopped:
+            return
+        self._active_epoch = epoch
+        self._cancel_timers()
+        if epoch < 0:
+            return
+        broker, image = self._broker, self._store.image
+        own = broker.node_id if broker.broker_epoch < 0 else None
+        self.sessions.activate(image, self._now_ms(), own_broker_id=own)
+        self.fast_fencing.activated(image)
+        self._schedule(image)
+
+    def _committed(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
+        del old
+        if delta.cluster is not None and self._broker.has_controller_role:
+            self.fast_fencing.follow(new)
+        if self._active_epoch < 0:
+            return
+        self.sessions.committed(new, delta)
+        if delta.topics is not None and len(new.cluster.brokers) > 1:
+            self._count_elections(delta)
+        if delta.cluster is not None:
+            self._schedule(new)
+
+    def _count_elections(self, delta: MetadataDelta) -> None:
+        assert delta.topics is not None
+        for change in delta.topics.changed.values():
+            for index, partition in change.changed_partitions.items():
+                before = change.base.partitions.get(index)
+                if before is None or partition.leader < 0 or partition.leader == before.leader:
+                    continue
+                if partition.leader in before.elr:
+                    self.elr_elections += 1
+                elif partition.leader not in (*before.isr, *before.adding_replicas):
+                    self.unclean_elections += 1
+
+    # -- periodic work ---------------------------------------------------------------------------
+
+    def _schedule(self, image: MetadataImage) -> None:
+        """Start the timers once another broker is registered: a single node needs none."""
+        if self._timers or self._stopped or image.cluster.brokers.keys() <= {self._broker.node_id}:
+            return
+        config = self._broker.config
+        self._every(max(1, self.sessions.timeout_ms // CHECKS_PER_SESSION), self._fence_stale)
+        self._every(config.get_int("unclean.leader.election.interval.ms"), self.elect_unclean)
+        if config.get_bool("auto.leader.rebalance.enable"):
+            seconds = config.get_int("leader.imbalance.check.interval.seconds")
+            self._every(seconds * 1000, self._elect_preferred)
+
+    def _every(self, interval_ms: int, work: Callable[[], Any]) -> None:
+        async def run() -> None:
+            with suppress(KafkaError):  # deposed meanwhile: the next controller takes over
+                await work()
+
+        def tick() -> None:
+            if self._now_ms() - due_ms > self.sessions.timeout_ms // 2:
+                # This process was paused, so it could not have heard anybody.
+                self.sessions.extend(self._now_ms())
+            self._every(interval_ms, work)
+            self._broker.spawn(run())
+
+        due_ms = self._now_ms() + interval_ms
+        self._timers[work.__name__] = self._clock.call_later(interval_ms, tick)
+
+    def _cancel_timers(self) -> None:
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
+
+    async def _fence_stale(self) -> None:
+        sessions, broker = self.sessions, self._broker
+        if broker.broker_epoch >= 0:
+            sessions.keep_alive(broker.node_id, self._now_ms())
+        while sessions.expired(self._now_ms()):
+            fenced = await self._submit(
+                lambda image: fence_stale(image, self._settings, sessions, self._now_ms())
+            )
+            if fenced is not None:
+                self.timed_out_heartbeats += 1
+                log.warning("broker %d is fenced: no heartbeat for %d ms", fenced, sessions.timeout_ms)
+
+    async def elect_unclean(self) -> None:
+        """Give leaderless partitions a leader where their topic allows an unclean election."""
+        from barnabas.metadata.controller.balancing import elect_unclean
+
+        while await self._broker.submit(partial(elect_unclean, settings=self._settings)):
+            pass
+
+    async def _elect_preferred(self) -> None:
+        from barnabas.metadata.controller.balancing import elect_preferred
+
+        while await self._broker.submit(partial(elect_preferred, settings=self._settings)):
+            pass

@@ -1,0 +1,159 @@
+"""Fences a broker whose process has died without waiting for its session to run out.
+
+When a heartbeat connection ends, the controller connects to the broker's port. A refusal means that
+the process is gone. No rule of replication rests on the session timeout, so a mistake is safe for
+acks=all, and the broker's next heartbeat undoes it. Mistakes are kept rare and harmless:
+
+* Only an address that has accepted a connection in this broker epoch is believed: a firewall refuses
+  for live brokers, too.
+* While a broker that was fenced this way has not come back, the next one waits for its timeout.
+* An unclean election waits for the full session timeout.
+
+A power cut, a cut link or a frozen process send no refusal and are left to the session timeout.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from barnabas.metadata.controller.broker_changes import fence_broker
+from barnabas.metadata.controller.decision import Decision
+from barnabas.wire.errors import KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.metadata.controller.sessions import BrokerSessions
+    from barnabas.metadata.image import BrokerRegistration, MetadataImage
+    from barnabas.server.broker import Broker
+    from barnabas.server.network.connection import Connection
+
+log = logging.getLogger("barnabas.controller")
+
+#: Pauses before the attempts to reach a new broker; Apache Kafka opens its ports after unfencing.
+VERIFY_AFTER_MS: Final = (0, 500, 2_000, 10_000)
+
+
+class FastFencing:
+    """Watches heartbeat connections and probes the brokers' ports."""
+
+    def __init__(
+        self, broker: Broker, sessions: BrokerSessions, elect_unclean: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._broker = broker
+        self._sessions = sessions
+        self._elect_unclean = elect_unclean
+        self._connections: dict[int, Connection] = {}
+        #: By broker id: the epoch that was tried, and the epoch and address that accepted.
+        self._tried: dict[int, int] = {}
+        self._verified: dict[int, tuple[int, str, int]] = {}
+        self._probing: set[int] = set()
+        #: Id, epoch and time of the last broker that was fenced this way.
+        self._last: tuple[int, int, int] | None = None
+        self._stopped = False
+
+    def stop(self) -> None:
+        """Begin no more probes."""
+        self._stopped = True
+
+    def follow(self, image: MetadataImage) -> None:
+        """Verify the addresses of new brokers. Standby controllers do so too, for their turn."""
+        brokers = image.cluster.brokers
+        for gone in [broker_id for broker_id in self._tried if broker_id not in brokers]:
+            del self._tried[gone]
+            self._verified.pop(gone, None)
+        for each in brokers.values():
+            if each.id == self._broker.node_id or each.fenced or self._stopped:
+                continue
+            if self._tried.get(each.id) != each.epoch:
+                self._tried[each.id] = each.epoch
+                self._broker.spawn(self._verify(each))
+
+    async def _verify(self, registration: BrokerRegistration) -> None:
+        broker = self._broker
+        between = broker.config.inter_broker_listener_name
+        endpoint = registration.endpoint(between) or next(iter(registration.endpoints), None)
+        if endpoint is None:
+            return
+        for pause_ms in VERIFY_AFTER_MS:
+            if pause_ms:
+                await broker.clock.sleep(pause_ms)
+            if self._tried.get(registration.id) != registration.epoch:
+                return
+            if await broker.connector.probe(endpoint.host, endpoint.port):
+                self._verified[registration.id] = (registration.epoch, endpoint.host, endpoint.port)
+                return
+
+    def activated(self, image: MetadataImage) -> None:
+        """This node has become the active controller: its predecessor's broker may be dead, too."""
+        for each in image.cluster.brokers.values():
+            self._suspect(each.id)
+
+    def heard(self, broker_id: int, connection: Connection) -> None:
+        """A valid heartbeat came over `connection`."""
+
+        def lost() -> None:
+            if self._connections.get(broker_id) is connection:
+                del self._connections[broker_id]
+                self._suspect(broker_id)
+
+        if self._connections.get(broker_id) is not connection:
+            self._connections[broker_id] = connection
+            connection.on_lost = lost
+            if connection.gone:
+                lost()
+
+    def is_connected(self, broker_id: int) -> bool:
+        """Whether the connection of a broker's last heartbeat is still open."""
+        connection = self._connections.get(broker_id)
+        return connection is not None and not connection.gone
+
+    def _suspect(self, broker_id: int) -> None:
+        broker = self._broker
+        registration = broker.image.cluster.brokers.get(broker_id)
+        epoch, host, port = self._verified.get(broker_id, (-1, "", 0))
+        if registration is None or registration.fenced or registration.epoch != epoch:
+            return
+        if broker.metadata.active and broker_id not in self._probing and not self._stopped:
+            self._probing.add(broker_id)
+            broker.spawn(self._probe(broker_id, epoch, host, port))
+
+    async def _probe(self, broker_id: int, epoch: int, host: str, port: int) -> None:
+        broker, sessions = self._broker, self._sessions
+        heartbeats = sessions.heartbeats(broker_id)
+        try:
+            if not await broker.connector.refuses(host, port):
+                return
+        finally:
+            self._probing.discard(broker_id)
+
+        def decide(image: MetadataImage) -> Decision[bool]:
+            if sessions.heartbeats(broker_id) != heartbeats or not _is_up(image, broker_id, epoch):
+                return Decision((), False)
+            if self._one_is_pending(image):
+                return Decision((), False)
+            self._last = (broker_id, epoch, broker.clock.monotonic_ms())
+            sessions.end(broker_id)
+            records = fence_broker(image, broker.settings, broker_id, allow_unclean=False)
+            return Decision(records, True, atomic=False)
+
+        with suppress(KafkaError):  # deposed meanwhile: the next controller probes for itself
+            if await broker.metadata.submit(decide, urgent=True):
+                log.warning("broker %d is fenced: %s:%d refuses connections", broker_id, host, port)
+                await broker.clock.sleep(sessions.timeout_ms)
+                await self._elect_unclean()
+
+    def _one_is_pending(self, image: MetadataImage) -> bool:
+        """Whether the last fast fencing is recent, and no new process of that broker confirms it."""
+        if self._last is None:
+            return False
+        broker_id, epoch, at_ms = self._last
+        registration = image.cluster.brokers.get(broker_id)
+        recent = self._broker.clock.monotonic_ms() - at_ms < self._sessions.timeout_ms
+        return recent and registration is not None and registration.epoch == epoch
+
+
+def _is_up(image: MetadataImage, broker_id: int, epoch: int) -> bool:
+    registration = image.cluster.brokers.get(broker_id)
+    return registration is not None and registration.epoch == epoch and not registration.fenced

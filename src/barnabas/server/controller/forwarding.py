@@ -1,0 +1,166 @@
+"""Forwarding (KIP-590): a broker sends a client's request to the active controller in an Envelope."""
+
+from __future__ import annotations
+
+import ipaddress
+from contextlib import suppress
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final
+
+from barnabas.raft.types import METADATA_PARTITION, METADATA_TOPIC
+from barnabas.security.principal import Principal
+from barnabas.server.controller.channel import is_not_controller
+from barnabas.server.requests.request import Origin
+from barnabas.wire import codec
+from barnabas.wire.apis import API
+from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
+from barnabas.wire.headers import parse_response_header, write_request_header
+from barnabas.wire.message import Message
+from barnabas.wire.messages import describe_quorum_request as quorum_messages
+from barnabas.wire.messages.default_principal_data import DefaultPrincipalData
+from barnabas.wire.messages.describe_quorum_response import DescribeQuorumResponse
+from barnabas.wire.messages.envelope_request import EnvelopeRequest
+from barnabas.wire.messages.envelope_response import EnvelopeResponse
+
+if TYPE_CHECKING:
+    from barnabas.ports import Buffer
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+_VERSION: Final = Struct(">h")
+#: The wait for a controller. Below a client's default request timeout, so that it hears the reason.
+TIMEOUT_MS: Final = 25_000
+#: How long a response is held back until this broker's metadata shows the change.
+CATCH_UP_MS: Final = 1_000
+#: Bytes of the forwarded requests that may wait for the controller at once.
+MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
+_READ_ONLY: Final = frozenset({"DescribeQuorum", "ListPartitionReassignments"})
+
+
+def encode_principal(principal: Principal) -> bytes:
+    """A principal as Kafka's default principal builder writes it."""
+    return _VERSION.pack(0) + codec.encode(DefaultPrincipalData(principal.type, principal.name), 0)
+
+
+def decode_principal(data: Buffer | None) -> Principal:
+    """The reverse. Raises `ProtocolError`."""
+    if data is None or bytes(data[: _VERSION.size]) != _VERSION.pack(0):
+        raise ProtocolError("the principal is missing or of an unknown version")
+    found = codec.decode(DefaultPrincipalData, 0, data, _VERSION.size)
+    return Principal(found.type, found.name)
+
+
+def _packed(host: str) -> bytes:
+    try:
+        return ipaddress.ip_address(host).packed
+    except ValueError:
+        return bytes(4)
+
+
+async def forward(broker: Broker, request: Request, message: Message) -> Any:
+    """`forward_as` for the client of a request, in the request's version."""
+    origin = Origin(request.principal, request.client_host, request.client_id)
+    return await forward_as(broker, origin, message, request.api_version)
+
+
+async def forward_as(broker: Broker, origin: Origin, message: Message, version: int) -> Any:
+    """The active controller's response to `message`, sent in the name of a client.
+
+    None: this node has become the active controller, and is to handle the request itself. Raises
+    `KafkaError` if no controller answers, or if it refuses the envelope.
+    """
+    api, store = API[message.API_KEY], broker.metadata
+    if broker.forwarding_bytes > MAX_PENDING_BYTES:
+        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "Too many requests wait for the controller.")
+    frame = bytearray()
+    write_request_header(frame, api.key, version, 0, origin.client_id)
+    await broker.slices.run(codec.write_in_slices(message, version, frame))
+    envelope = EnvelopeRequest(
+        frame, encode_principal(origin.principal), _packed(origin.host)
+    )
+
+    async def attempt() -> Message | None:
+        if store.active:
+            return envelope
+        answer = await broker.controller.send_remote(envelope, EnvelopeResponse)
+        if answer is None or answer.error_code == ErrorCode.NOT_CONTROLLER:
+            return None
+        if answer.error_code or answer.response_data is None:
+            raise KafkaError(
+                ErrorCode.UNKNOWN_SERVER_ERROR,
+                f"The controller refused a request that broker {broker.node_id} forwarded (error "
+                f"{answer.error_code}); brokers need the ClusterAction permission.",
+            )
+        _, start = parse_response_header(answer.response_data, api.key, version)
+        response = await broker.slices.run(
+            codec.decode_in_slices(api.response, version, answer.response_data, start)
+        )
+        return None if is_not_controller(response) else response
+
+    broker.forwarding_bytes += len(frame)
+    try:
+        response = await broker.controller.retry(attempt, TIMEOUT_MS)
+    finally:
+        broker.forwarding_bytes -= len(frame)
+    if response is envelope:
+        return None
+    if api.name not in _READ_ONLY:
+        await catch_up(broker)
+    return response
+
+
+async def catch_up(broker: Broker) -> None:
+    """Wait briefly until this node's metadata has all that the controller has committed.
+
+    So a client that has created a topic finds it at the broker that it asked.
+    """
+    if broker.metadata.active:
+        return
+    asked = quorum_messages.TopicData(
+        METADATA_TOPIC, [quorum_messages.PartitionData(METADATA_PARTITION)]
+    )
+    request = quorum_messages.DescribeQuorumRequest([asked])
+    with suppress(KafkaError):
+        found = await broker.controller.retry(
+            lambda: broker.controller.send_remote(request, DescribeQuorumResponse), CATCH_UP_MS
+        )
+        end = max((p.high_watermark for t in found.topics for p in t.partitions), default=0)
+        await broker.published.until(lambda: broker.image.provenance.offset >= end - 1, CATCH_UP_MS)
+
+
+def refusal(message: Any, error: KafkaError) -> Message:
+    """A response that reports `error` for the whole of a forwarded request and each of its items."""
+    api = API[message.API_KEY]
+    response: Any = api.response()
+    _set_error(response, error)
+    if api.name in _ITEMS:
+        asked_in, answered_in, copied = _ITEMS[api.name]
+        make = next(each.struct for each in response.FIELDS if each.name == answered_in)
+        results = [make(name) for name in getattr(message, "topic_names", ())]
+        for item in getattr(message, asked_in):
+            results.append(make(**{name: getattr(item, name) for name in copied}))
+        for result in results:
+            _set_error(result, error)
+        setattr(response, answered_in, results)
+    return response  # type: ignore[no-any-return]
+
+
+def _set_error(message: Any, error: KafkaError) -> None:
+    if hasattr(message, "error_code"):
+        message.error_code = error.code
+    if hasattr(message, "error_message"):
+        message.error_message = error.message
+
+
+#: APIs whose responses have errors per item only: the request's list, the response's list, and
+#: the fields that name an item.
+_ITEMS: Final[dict[str, tuple[str, str, tuple[str, ...]]]] = {
+    "CreateTopics": ("topics", "topics", ("name",)),
+    "DeleteTopics": ("topics", "responses", ("name", "topic_id")),
+    "CreatePartitions": ("topics", "results", ("name",)),
+    "AlterConfigs": ("resources", "responses", ("resource_type", "resource_name")),
+    "IncrementalAlterConfigs": ("resources", "responses", ("resource_type", "resource_name")),
+    "AlterClientQuotas": ("entries", "entries", ("entity",)),
+    "CreateAcls": ("creations", "results", ()),
+    "DeleteAcls": ("filters", "filter_results", ()),
+}

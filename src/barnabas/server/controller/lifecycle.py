@@ -1,0 +1,338 @@
+"""A node's life in its cluster: registration, heartbeats and controlled shutdown (KIP-631).
+
+While this node is the active controller, its broker sends a heartbeat only when it has something to
+say: the two live and die together.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from barnabas.config.values import listen_address
+from barnabas.metadata.features import (
+    MV_CONTROLLER_REGISTRATION,
+    MV_CORDONED_LOG_DIRS,
+    MV_DIRECTORY_ASSIGNMENT,
+    supported_features,
+)
+from barnabas.server.controller.channel import Signal
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages import assign_replicas_to_dirs_request as assign_messages
+from barnabas.wire.messages import broker_registration_request as broker_messages
+from barnabas.wire.messages import controller_registration_request as controller_messages
+from barnabas.wire.messages.assign_replicas_to_dirs_response import AssignReplicasToDirsResponse
+from barnabas.wire.messages.broker_heartbeat_request import BrokerHeartbeatRequest
+from barnabas.wire.messages.broker_heartbeat_response import BrokerHeartbeatResponse
+from barnabas.wire.messages.broker_registration_response import BrokerRegistrationResponse
+from barnabas.wire.messages.controller_registration_response import ControllerRegistrationResponse
+
+if TYPE_CHECKING:
+    from barnabas.metadata.delta import MetadataDelta
+    from barnabas.metadata.image import BrokerRegistration, MetadataImage
+    from barnabas.metadata.image.cluster import Endpoint
+    from barnabas.replication.store import ActiveController
+    from barnabas.server.broker import Broker
+
+log = logging.getLogger("barnabas.server")
+
+#: The pause between heartbeats while the broker waits to be unfenced or to be allowed to stop.
+EAGER_MS: Final = 50
+REGISTRATION_RETRY_MS: Final = 250
+#: A former process' session is over within this many session timeouts; after that it is alive.
+DUPLICATE_SESSIONS: Final = 2
+#: How long a clean stop waits to hand over its partitions, with and without an active controller.
+SHUTDOWN_MS: Final = 30_000
+SHUTDOWN_LEADERLESS_MS: Final = 3_000
+
+
+class Lifecycle:
+    """Keeps this node's registrations and its broker's session.
+
+    `cordoned` gives the ids of the directories that get no new partitions. `on_fatal` hears why the
+    node must stop.
+    """
+
+    def __init__(
+        self,
+        broker: Broker,
+        incarnation_id: bytes,
+        cordoned: Callable[[], list[bytes]],
+        on_fatal: Callable[[str], None],
+    ) -> None:
+        self._broker = broker
+        self._store = broker.metadata
+        self._channel = broker.controller
+        self._incarnation_id = incarnation_id
+        self._cordoned = cordoned
+        self._on_fatal = on_fatal
+        self._registration: broker_messages.BrokerRegistrationRequest | None = None
+        self._controller_endpoints: Sequence[Endpoint] | None = None
+        self._registering_controller = False
+        self._offline: dict[bytes, None] = {}
+        self._want_fence = True
+        self._want_shut_down = False
+        self._may_shut_down = False
+        self._heartbeat_due = False
+        self._wake = Signal(broker.clock)
+        self._progress = Signal(broker.clock)
+        self._store.subscribe(self._committed)
+        self._store.on_controller_change(self._controller_changed)
+
+    @property
+    def _own(self) -> BrokerRegistration | None:
+        """This process' registration, as far as the local image has it."""
+        found = self._store.image.cluster.brokers.get(self._broker.node_id)
+        return found if found is not None and found.epoch == self._broker.broker_epoch else None
+
+    # -- registration ----------------------------------------------------------------------------
+
+    async def register_controller(self, endpoints: Sequence[Endpoint]) -> None:
+        """Register the controller role, now or once metadata.version allows it."""
+        self._controller_endpoints = endpoints
+        version = self._store.image.features.version
+        if self._registering_controller or version < MV_CONTROLLER_REGISTRATION:
+            return
+        self._registering_controller = True
+        request = controller_messages.ControllerRegistrationRequest(
+            self._broker.node_id,
+            self._incarnation_id,
+            False,
+            [controller_messages.Listener(*endpoint) for endpoint in endpoints],
+            [controller_messages.Feature(n, r.min, r.max) for n, r in supported_features().items()],
+        )
+        response = await self._channel.send(request, ControllerRegistrationResponse, timeout_ms=None)
+        if response.error_code:
+            log.warning("the controller could not register: %s", _name(response.error_code))
+
+    async def register_broker(
+        self, endpoints: Sequence[Endpoint], directories: Iterable[bytes], previous_epoch: int
+    ) -> None:
+        """Register, and return when the local image shows it. The broker is fenced until `unfence`.
+
+        Raises `KafkaError` with a sentence if the controller refuses.
+        """
+        broker = self._broker
+        self._registration = broker_messages.BrokerRegistrationRequest(
+            broker.node_id,
+            broker.cluster_id,
+            self._incarnation_id,
+            [broker_messages.Listener(*endpoint) for endpoint in endpoints],
+            [broker_messages.Feature(n, r.min, r.max) for n, r in supported_features().items()],
+            broker.config.get_str_or_none("broker.rack"),
+            False,
+            sorted(directories),
+            previous_epoch,
+        )
+        await self._send_registration()
+        broker.spawn(self._send_heartbeats())
+        while self._own is None:
+            await self._progress.wait()
+
+    async def _send_registration(self) -> None:
+        broker, request = self._broker, self._registration
+        assert request is not None
+        config, clock = broker.config, broker.clock
+        patience_ms = DUPLICATE_SESSIONS * config.get_int("broker.session.timeout.ms")
+        give_up_ms = clock.monotonic_ms() + patience_ms
+        timeout_ms = config.get_int("initial.broker.registration.timeout.ms")
+        while True:
+            response = await self._channel.send(
+                request, BrokerRegistrationResponse, timeout_ms=timeout_ms
+            )
+            code = response.error_code
+            if not code:
+                broker.broker_epoch = response.broker_epoch
+                return
+            passing = (ErrorCode.DUPLICATE_BROKER_REGISTRATION, ErrorCode.REQUEST_TIMED_OUT)
+            if code not in passing or clock.monotonic_ms() >= give_up_ms:
+                raise self._refusal(code)
+            await clock.sleep(REGISTRATION_RETRY_MS)
+
+    def _refusal(self, code: int) -> KafkaError:
+        """The response has no message, so the sentence is made here."""
+        broker = self._broker
+        match code:
+            case ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+                text = self._duplicate()
+            case ErrorCode.INCONSISTENT_CLUSTER_ID:
+                text = (
+                    f"This node's data belongs to cluster {broker.cluster_id} and the controllers "
+                    "to another: format an empty directory with their --cluster-id."
+                )
+            case ErrorCode.UNSUPPORTED_VERSION:
+                text = (
+                    "The cluster has a feature level that this node does not support: keep it at "
+                    "Kafka 4.3's levels (`barnabas cluster features describe` shows them)."
+                )
+            case ErrorCode.INVALID_REGISTRATION:
+                text = (
+                    "The controller refuses this node's log directories: if they are a copy of "
+                    "another node's, format empty ones instead."
+                )
+            case _:
+                text = f"The controller refuses to register this broker: {_name(code)}."
+        known = code in ErrorCode._value2member_map_
+        return KafkaError(ErrorCode(code) if known else ErrorCode.UNKNOWN_SERVER_ERROR, text)
+
+    def _duplicate(self) -> str:
+        node_id = self._broker.node_id
+        other = self._store.image.cluster.brokers.get(node_id)
+        endpoints = () if other is None else other.endpoints
+        where = "".join(f" at {each.host}:{each.port}" for each in endpoints[:1])
+        return (
+            f"Another process{where} is running as broker {node_id}: stop it, or give this node "
+            "a node.id of its own."
+        )
+
+    # -- heartbeats ------------------------------------------------------------------------------
+
+    async def unfence(self) -> None:
+        """The logs are ready. Returns when the local image shows that this broker may lead."""
+        # In a heartbeat of their own: replicas in failed directories must not be elected.
+        while (own := self._own) and not self._offline.keys().isdisjoint(own.directories):
+            await self._progress.wait()
+        self._want_fence = False
+        self._heartbeat_now()
+        while (own := self._own) is None or own.fenced:
+            await self._progress.wait()
+
+    def report_offline(self, directories: Iterable[bytes]) -> None:
+        """Tell the controller that log directories have failed."""
+        self._offline.update(dict.fromkeys(directories))
+        self._heartbeat_now()
+
+    def report_cordoned(self) -> None:
+        """Tell the controller which directories get no new partitions, if that has changed."""
+        own = self._own
+        if own is not None and sorted(self._cordoned()) != sorted(own.cordoned_directories or ()):
+            self._heartbeat_now()
+
+    def _heartbeat_now(self) -> None:
+        self._heartbeat_due = True
+        self._wake.fire()
+
+    async def _send_heartbeats(self) -> None:
+        interval_ms = self._broker.config.get_int("broker.heartbeat.interval.ms")
+        while not self._may_shut_down:
+            self._heartbeat_due = False
+            response = await self._heartbeat()
+            self._may_shut_down = self._want_shut_down and (
+                response.should_shut_down or response.error_code == ErrorCode.STALE_BROKER_EPOCH
+            )
+            self._progress.fire()
+            if self._heartbeat_due:
+                continue
+            waiting = not response.error_code and response.is_fenced and not self._want_fence
+            if waiting or self._want_shut_down:
+                await self._wake.wait(EAGER_MS)
+            else:
+                await self._wake.wait(None if self._store.active else interval_ms)
+
+    async def _heartbeat(self) -> BrokerHeartbeatResponse:
+        broker, image = self._broker, self._store.image
+        request = BrokerHeartbeatRequest(
+            broker.node_id,
+            broker.broker_epoch,
+            image.provenance.offset,
+            self._want_fence,
+            self._want_shut_down,
+            list(self._offline),
+            self._cordoned() if image.features.version >= MV_CORDONED_LOG_DIRS else None,
+        )
+        timeout_ms = broker.config.get_int("broker.session.timeout.ms")
+        try:
+            return await self._channel.send(request, BrokerHeartbeatResponse, timeout_ms=timeout_ms)
+        except KafkaError as error:
+            log.warning("a heartbeat failed: %s", error.message)
+            return BrokerHeartbeatResponse(error_code=error.code)
+
+    def _controller_changed(self, controller: ActiveController) -> None:
+        del controller
+        self._heartbeat_now()
+        self._progress.fire()
+
+    def _committed(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
+        self._progress.fire()
+        if old.features.version < new.features.version and not self._want_shut_down:
+            self._register_more(new)
+        if self._broker.broker_epoch < 0:
+            return
+        brokers = new.cluster.brokers
+        own = brokers.get(self._broker.node_id)
+        if own is not None and own.epoch > self._broker.broker_epoch:
+            if own.incarnation_id != self._incarnation_id:
+                self._on_fatal(self._duplicate())
+        elif delta.cluster is not None and len(brokers) > 1:
+            # A broker that is shutting down waits for the others' offsets; one that was fenced by
+            # mistake is unfenced by its next heartbeat.
+            leaving = any(each.in_controlled_shutdown and not each.fenced for each in brokers.values())
+            if leaving or (own is not None and own.fenced):
+                self._heartbeat_now()
+
+    def _register_more(self, image: MetadataImage) -> None:
+        """Register what a raised metadata.version can say for the first time."""
+
+        async def register_directories() -> None:
+            with suppress(KafkaError):  # the next start registers them
+                await self._send_registration()
+
+        if self._controller_endpoints is not None:
+            self._broker.spawn(self.register_controller(self._controller_endpoints))
+        own, version = self._own, image.features.version
+        if own is not None and not own.directories and version >= MV_DIRECTORY_ASSIGNMENT:
+            self._broker.spawn(register_directories())
+
+    # -- directories -----------------------------------------------------------------------------
+
+    async def report_placements(
+        self, assignments: Mapping[bytes, Sequence[tuple[bytes, int]]]
+    ) -> None:
+        """Tell the controller in which directory (by id) replicas (topic id, partition) are."""
+        directories = []
+        for directory, replicas in assignments.items():
+            topics: dict[bytes, assign_messages.TopicData] = {}
+            for topic_id, index in replicas:
+                topic = topics.setdefault(topic_id, assign_messages.TopicData(topic_id))
+                topic.partitions.append(assign_messages.PartitionData(index))
+            directories.append(assign_messages.DirectoryData(directory, list(topics.values())))
+        request = assign_messages.AssignReplicasToDirsRequest(
+            self._broker.node_id, self._broker.broker_epoch, directories
+        )
+        response = await self._channel.send(request, AssignReplicasToDirsResponse, timeout_ms=None)
+        if response.error_code not in (ErrorCode.NONE, ErrorCode.STALE_BROKER_EPOCH):
+            log.warning("directories of replicas were not recorded: %s", _name(response.error_code))
+
+    # -- the end ---------------------------------------------------------------------------------
+
+    async def shut_down(self) -> None:
+        """Controlled shutdown: return when other brokers lead this one's partitions and know it.
+
+        Gives up when there is no active controller, as when all nodes stop together.
+        """
+        broker, store = self._broker, self._store
+        alone = store.image.cluster.brokers.keys() <= {broker.node_id} and store.active
+        if self._own is None or alone or not broker.config.get_bool("controlled.shutdown.enable"):
+            return
+        self._want_shut_down = True
+        self._heartbeat_now()
+        deadline_ms = broker.clock.monotonic_ms() + SHUTDOWN_MS
+        progress = self._progress
+        while not self._may_shut_down:
+            left_ms = deadline_ms - broker.clock.monotonic_ms()
+            known = await progress.until(
+                lambda: self._may_shut_down or store.controller.node_id >= 0, SHUTDOWN_LEADERLESS_MS
+            )
+            if left_ms <= 0 or not known:
+                log.warning("stopping without handing over partitions: no controller has agreed")
+                return
+            if not self._may_shut_down:
+                await progress.wait(left_ms)
+
+
+def _name(code: int) -> str:
+    known = ErrorCode._value2member_map_.get(code)
+    return f"error {code}" if known is None else known.name
