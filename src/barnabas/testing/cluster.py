@@ -1,0 +1,337 @@
+"""`Cluster`: several real nodes in the test's process, each in a thread of its own.
+
+    with Cluster(3) as cluster:
+        cluster.create_topic("orders", 6)
+        producer = SomeClient(bootstrap_servers=cluster.bootstrap_servers)
+        cluster.kill(cluster.leader("orders", 0))
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from secrets import token_bytes
+from types import TracebackType
+
+from barnabas.config.cluster import cluster_properties
+from barnabas.metadata.image import MetadataImage, Partition
+from barnabas.server.storage.directories import new_id
+from barnabas.testing.broker import HOST, Broker
+from barnabas.testing.given import as_properties
+from barnabas.testing.links import Links
+from barnabas.testing.topics import create_topic, delete_topic
+from barnabas.wire import uuids
+
+TIMEOUT_S = 90.0
+POLL_S = 0.01
+MAX_VOTERS = 3
+SMALL: Mapping[str, str] = {
+    "offsets.topic.num.partitions": "5",
+    "transaction.state.log.num.partitions": "5",
+}
+"""Kafka's 50 partitions each would be 300 replicas that a test has to wait for."""
+
+
+class Cluster:
+    """Nodes 1 to `nodes` as brokers; the first three are controllers, too.
+
+    Topics get three replicas and `min.insync.replicas=2`, as far as there are nodes. `config`: Kafka's
+    broker configs for every node. `directory`: where the data goes; without it, into memory.
+    `controllers`: so many more nodes, with ids from 101, are the controllers and nothing else.
+
+    Use it as a context manager, plain or async, or call `start` and `close`. Methods block; from
+    asyncio call those that wait through `asyncio.to_thread`.
+    """
+
+    def __init__(
+        self,
+        nodes: int = 3,
+        config: Mapping[str, object] | None = None,
+        *,
+        directory: str | Path | None = None,
+        controllers: int = 0,
+    ) -> None:
+        if nodes < 1 or controllers < 0:
+            raise ValueError(f"a cluster of {nodes} nodes and {controllers} controllers cannot run")
+        self._config = as_properties(config or {})
+        self._directory = None if directory is None else Path(directory)
+        self._size = nodes
+        self._links = Links()
+        self._reserved: list[socket.socket] = []
+        self._members: dict[int, Broker] = {}
+        self._ports: dict[int, int] = {}
+        #: The id of the cluster.
+        self.cluster_id = _cluster_id(self._directory)
+        voters = range(101, 101 + controllers) or range(1, min(nodes, MAX_VOTERS) + 1)
+        self._voters = {node_id: (HOST, self._reserve(node_id)) for node_id in voters}
+        try:
+            for node_id in sorted({*range(1, nodes + 1), *voters}):
+                self._add(node_id, {}, is_broker=node_id <= nodes)
+        except BaseException:
+            self.close()
+            raise
+
+    def _reserve(self, node_id: int) -> int:
+        """A free port, which stays bound so that nobody else gets it while its node is down."""
+        holder = socket.socket()
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind((HOST, 0))
+        port: int = holder.getsockname()[1]
+        self._reserved.append(holder)
+        self._links.owners[port] = node_id
+        if not _LISTENS_BESIDE_BOUND:
+            holder.close()
+        return port
+
+    def _add(self, node_id: int, own: Mapping[str, str], *, is_broker: bool) -> None:
+        if is_broker:
+            self._ports[node_id] = self._reserve(node_id)
+        properties = cluster_properties(
+            node_id, HOST, self._ports.get(node_id), self._voters, brokers=self._size
+        )
+        member = self._members[node_id] = Broker(
+            {**properties, **SMALL, **self._config, **own},
+            directory=self._directory and self._directory / f"node-{node_id}",
+        )
+        member._cluster_id = self.cluster_id
+        member._is_cut = partial(self._links.is_cut, node_id)
+
+    # -- life ------------------------------------------------------------------------------------
+
+    def start(self, *node_ids: int) -> Cluster:
+        """Start these nodes, or all that do not run, and return when every node knows them.
+
+        They need a majority of the controllers: after stopping several, start them in one call.
+        """
+        starting = [self.node(each) for each in node_ids or self.stopped]
+        for member in starting:
+            member._launch()
+        try:
+            for member in starting:
+                member._await_start(TIMEOUT_S)
+        except BaseException:
+            for member in starting:
+                member.stop(clean=False)
+            raise
+        epochs = {
+            node_id: member._running().broker_epoch
+            for node_id, member in self._members.items()
+            if member in starting and node_id in self._ports
+        }
+        self._everywhere(
+            lambda image: all(
+                image.cluster.active(node_id) and image.cluster.brokers[node_id].epoch == epoch
+                for node_id, epoch in epochs.items()
+            ),
+            "the new brokers",
+        )
+        return self
+
+    def stop(self, node_id: int) -> None:
+        """Stop a node cleanly: it hands over its partitions first."""
+        self.node(node_id).stop()
+
+    def kill(self, node_id: int) -> None:
+        """End a node where it stands, as `kill -9` does."""
+        self.node(node_id).stop(clean=False)
+
+    def restart(self, node_id: int, *, clean: bool = True) -> None:
+        """Stop or kill a node, and start it again on the same data and ports."""
+        self.node(node_id).stop(clean=clean)
+        self.start(node_id)
+
+    def add_broker(self, config: Mapping[str, object] | None = None) -> int:
+        """Start one more broker, with these configs over the cluster's; returns its id."""
+        node_id = max(self._ports) + 1
+        self._add(node_id, as_properties(config or {}), is_broker=True)
+        self.start(node_id)
+        return node_id
+
+    def close(self) -> None:
+        """Stop all nodes for good."""
+        self._links.cut = frozenset()
+        with ThreadPoolExecutor(len(self._members) or 1) as pool:
+            # Nobody is left to take over partitions, so there is nothing to wait for.
+            list(pool.map(lambda member: member._stop(hand_over=False), self._members.values()))
+        for holder in self._reserved:
+            holder.close()
+
+    def __enter__(self) -> Cluster:
+        try:
+            return self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Cluster:
+        return await asyncio.to_thread(self.__enter__)
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await asyncio.to_thread(self.close)
+
+    # -- links -----------------------------------------------------------------------------------
+
+    def cut(self, one: int, other: int) -> None:
+        """Cut the link between two nodes silently, both ways. Clients still reach both."""
+        self.node(one)
+        self.node(other)
+        self._links.cut |= {frozenset((one, other))}
+
+    def isolate(self, node_id: int) -> None:
+        """Cut a node's links to all other nodes."""
+        for other in self._members.keys() - {node_id}:
+            self.cut(node_id, other)
+
+    def heal(self) -> None:
+        """Mend all links."""
+        self._links.cut = frozenset()
+        for node_id in self.running:
+            self._members[node_id]._reset_broken()
+
+    # -- use -------------------------------------------------------------------------------------
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """`host:port,...` of all brokers, running or not."""
+        return ",".join(f"{HOST}:{port}" for port in self._ports.values())
+
+    @property
+    def running(self) -> list[int]:
+        """Ids of the nodes that run."""
+        return [node_id for node_id, member in self._members.items() if member._thread]
+
+    @property
+    def stopped(self) -> list[int]:
+        """Ids of the others."""
+        return [node_id for node_id, member in self._members.items() if not member._thread]
+
+    def node(self, node_id: int) -> Broker:
+        """One node: its `bootstrap_servers`, its `faults`."""
+        if node_id not in self._members:
+            raise ValueError(f"there is no node {node_id}; the nodes are {list(self._members)}")
+        return self._members[node_id]
+
+    @property
+    def controller(self) -> int:
+        """The id of the active controller; waits for an election."""
+        found: list[tuple[int, int]] = []
+
+        def elected() -> bool:
+            for node_id in self._connected():
+                store = self._members[node_id]._running().broker.metadata
+                if store.active:
+                    found.append((store.controller.epoch, node_id))
+            return bool(found)
+
+        _wait(elected, "an active controller; a majority of the controllers must run")
+        return max(found)[1]
+
+    def leader(self, topic: str, partition: int = 0) -> int:
+        """The id of a partition's leader as the controller has it now; -1 if it has none."""
+        return self._partition(topic, partition).leader
+
+    def replicas(self, topic: str, partition: int = 0) -> list[int]:
+        """The ids of a partition's replicas, the preferred leader first."""
+        return list(self._partition(topic, partition).replicas)
+
+    def isr(self, topic: str, partition: int = 0) -> list[int]:
+        """The ids of a partition's in-sync replicas, sorted."""
+        return sorted(self._partition(topic, partition).isr)
+
+    def create_topic(
+        self,
+        name: str,
+        partitions: int = 1,
+        *,
+        replication_factor: int | None = None,
+        configs: Mapping[str, object] | None = None,
+    ) -> None:
+        """Create a topic and wait until every node knows it. Raises `KafkaError`."""
+        given, factor = as_properties(configs or {}), replication_factor or -1
+        self.node(self.controller)._call(
+            lambda node: create_topic(node, name, partitions, given, factor)
+        )
+        self._everywhere(lambda image: name in image.topics.by_name, f"topic {name}")
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic and wait until every node knows that. Raises `KafkaError`."""
+        self.node(self.controller)._call(lambda node: delete_topic(node, name))
+        self._everywhere(lambda image: name not in image.topics.by_name, f"the end of {name}")
+
+    def wait_until_in_sync(self) -> None:
+        """Wait until every partition has a running leader and every running replica is in sync.
+
+        Isolated nodes count as not running. Raises `TimeoutError`.
+        """
+        alive = set(self._connected())
+
+        def in_sync(image: MetadataImage) -> bool:
+            return all(
+                set(each.isr) == alive.intersection(each.replicas)
+                and (each.leader in alive or not each.isr)
+                and not each.adding_replicas
+                for topic in image.topics.by_id.values()
+                for each in topic.partitions.values()
+            )
+
+        self._everywhere(in_sync, "all running replicas in sync")
+
+    def _partition(self, topic: str, index: int) -> Partition:
+        found = self._image(self.controller).topics.partition(topic, index)
+        if found is None:
+            raise ValueError(f"there is no partition {topic}-{index}")
+        return found
+
+    def _image(self, node_id: int) -> MetadataImage:
+        return self._members[node_id]._running().broker.image
+
+    def _connected(self) -> list[int]:
+        """Running nodes that reach a majority of the controllers."""
+
+        def reaches(node_id: int, others: Iterable[int]) -> int:
+            return sum(frozenset((node_id, other)) not in self._links.cut for other in others)
+
+        running = self.running
+        return [each for each in running if 2 * reaches(each, self._voters) > len(self._voters)]
+
+    def _everywhere(self, holds: Callable[[MetadataImage], bool], what: str) -> None:
+        _wait(lambda: all(holds(self._image(each)) for each in self._connected()), what)
+
+
+_LISTENS_BESIDE_BOUND = hasattr(socket, "SO_DOMAIN")
+"""Linux lets a socket listen on a port that another has bound without listening."""
+
+
+def _cluster_id(directory: Path | None) -> str:
+    """That of the data in `directory`, else a new one."""
+    for meta in directory.glob("node-*/meta.properties") if directory else ():
+        for line in meta.read_text(encoding="latin-1").splitlines():
+            if line.startswith("cluster.id="):
+                return line.partition("=")[2]
+    return uuids.to_text(new_id(token_bytes))
+
+
+def _wait(holds: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {TIMEOUT_S:g} s for {what}")
+        time.sleep(POLL_S)
