@@ -7,19 +7,17 @@ import logging
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from barnabas.client.internode import Connector
 from barnabas.config.broker import BrokerConfig
 from barnabas.metadata.controller.decision import ControllerSettings, Deciding
-from barnabas.client.internode import Connector
-from barnabas.server.controller.channel import ControllerChannel, Signal
-from barnabas.server.controller.controller import Controller
-from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.partition import Partition
 from barnabas.ports import Clock, Executor, Ports
-from barnabas.raft.types import Endpoint
 from barnabas.security.authorizer import Authorizer
 from barnabas.server.controller.auto_creation import AutoCreation
+from barnabas.server.controller.channel import ControllerChannel, Signal
 from barnabas.server.controller.config_size_limit import ConfigSizeLimit
+from barnabas.server.controller.controller import Controller
 from barnabas.server.controller.producer_ids import ProducerIdAllocator
 from barnabas.server.coordinators.registry import Coordinators
 from barnabas.server.monitoring.limit_log import Refusals
@@ -39,6 +37,7 @@ from barnabas.server.scheduling.scheduler import CLIENT, Scheduler
 from barnabas.server.scheduling.time_slicing import TimeSlicer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.allocate_producer_ids_request import AllocateProducerIdsRequest
+from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
 from barnabas.wire.uuids import to_hyphenated
 
 if TYPE_CHECKING:
@@ -130,10 +129,6 @@ class Broker:
         # Dicts where a set would do: their order is that of insertion, the same in every run.
         self._tasks: dict[asyncio.Task[None], Request | None] = {}
         self.auto_creation = AutoCreation(self)
-        #: Where the other voters reach this controller; known once the listeners are open.
-        self.controller_endpoints: tuple[Endpoint, ...] = ()
-        #: Parked fetches of the metadata log, told of its progress.
-        self.metadata_waiters: dict[Callable[[], None], None] = {}
         self._random_bytes = ports.random.bytes
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.make_much)
         self.response_limiter = ResponseLimiters(self).of
@@ -195,10 +190,6 @@ class Broker:
         self.partitions.close()
         for session in list(self.sessions):
             self.sessions.remove(session.id)
-
-    def _metadata_progress(self) -> None:
-        for wake in list(self.metadata_waiters):
-            wake()
 
     # -- metadata --------------------------------------------------------------------------------
 

@@ -23,7 +23,6 @@ from barnabas.ports import Ports, Timer
 from barnabas.raft.types import Endpoint as VoterEndpoint
 from barnabas.replication.kraft import make_kraft
 from barnabas.replication.metadata_log import MetadataLog
-from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.security.authorizer import AllowAll, Authorizer
 from barnabas.server.broker import Broker
 from barnabas.server.controller.config_schema import NodeConfigSchema
@@ -49,6 +48,7 @@ from barnabas.server.storage.directories import (
     previous_epoch,
 )
 from barnabas.server.storage.disk_space import DiskSpace
+from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from barnabas.server.monitoring.monitor import Monitor
@@ -199,9 +199,7 @@ class Node:
         self._sweep()
         controllers = listeners.advertised(self._hostname, controller=True)
         if "controller" in roles:
-            endpoints = tuple(VoterEndpoint(e.name, e.host, e.port) for e in controllers)
-            broker.controller_endpoints = endpoints
-            metadata.advertise(endpoints)
+            metadata.advertise([VoterEndpoint(e.name, e.host, e.port) for e in controllers])
         await metadata.caught_up()
         refused = support.dynamic_refusals(broker.config)
         if refused:
@@ -436,16 +434,19 @@ class Node:
 
     # -- stop ------------------------------------------------------------------------------------
 
-    async def stop(self) -> None:
-        """The clean stop: hand over partitions and the quorum's lead, close, make everything durable."""
+    async def stop(self, *, hand_over: bool = True) -> None:
+        """The clean stop: hand over partitions and the quorum's lead, close, make everything durable.
+
+        Without `hand_over` no other node is waited for: for a cluster that stops as a whole.
+        """
         if self._stopping:
             return
         self._stopping = True
         running = self.stage is Stage.RUNNING and not (self.failed and self.failed.done())
         self.stage = Stage.STOPPING
-        if self._lifecycle is not None and running:
+        if self._lifecycle is not None and running and hand_over:
             await self._lifecycle.shut_down()
-        if self._metadata is not None and self._broker is not None:
+        if self._metadata is not None and self._broker is not None and hand_over:
             await self._metadata.resign()
         if self._sweeper is not None:
             self._sweeper.cancel()

@@ -1,8 +1,9 @@
-"""Public test support: a real node for any test (`Broker`), the simulator (`barnabas.testing.sim`)
+"""Public test support: a real node for any test (`Broker`), several (`Cluster`),
+the simulator (`barnabas.testing.sim`)
 and checkers of client histories (`barnabas.testing.checkers`).
 
-`from barnabas.testing import Broker`. With pytest, the fixtures `kafka`, `kafka_topic` and
-`fresh_kafka` are there without an import.
+`from barnabas.testing import Broker`. With pytest, the fixtures `kafka`, `kafka_topic`,
+`fresh_kafka` and `kafka_cluster` are there without an import.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from barnabas.testing.broker import Broker
+    from barnabas.testing.cluster import Cluster
     from barnabas.testing.killing import kill
 
-__all__ = ["Broker", "kill"]
+__all__ = ["Broker", "Cluster", "kill"]
 
 
 def __getattr__(name: str) -> Any:
@@ -22,6 +24,10 @@ def __getattr__(name: str) -> Any:
         from barnabas.testing.broker import Broker
 
         return Broker
+    if name == "Cluster":
+        from barnabas.testing.cluster import Cluster
+
+        return Cluster
     if name == "kill":
         from barnabas.testing.killing import kill
 

@@ -14,19 +14,23 @@ import contextlib
 import threading
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Mapping
+from concurrent.futures import Future, wait
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, cast
 
 from barnabas.config import support
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.config.values import ConfigError
 from barnabas.host import OTHER_TIME, new_event_loop
+from barnabas.ports import Network
+from barnabas.server.monitoring.health import Stage
 from barnabas.server.node import Node
 from barnabas.testing.faults import Faults
 from barnabas.testing.given import as_properties
+from barnabas.testing.links import NodeNetwork
 from barnabas.testing.memory_disk import MemoryDisk
 from barnabas.testing.node_ports import hurry, leave_as_it_is, open_node_ports
 from barnabas.testing.virtual.advance import Advance
@@ -86,6 +90,12 @@ class Broker:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._node: Node | None = None
         self._clean = True
+        self._started: Future[None]
+        self._ended: asyncio.Future[None]
+        self._network: NodeNetwork
+        # Set by `Cluster` for its members.
+        self._cluster_id: str | None = None
+        self._is_cut: Callable[[int], bool] = lambda _: False
         #: Requests that go wrong because a test says so.
         self.faults = Faults(self._call)
 
@@ -93,44 +103,64 @@ class Broker:
 
     def start(self) -> Broker:
         """Start the node and return when it can be used. Raises what `Node.start` raises."""
+        self._launch()
+        self._await_start(None)
+        return self
+
+    def _launch(self) -> None:
         if self._thread is not None:
             raise RuntimeError("this broker runs already")
-        failures: list[BaseException] = []
-        told = threading.Event()
+        started = self._started = Future()
+        self._loop = new_event_loop()
+        self._ended = self._loop.create_future()
+        self._node = None
 
         def live() -> None:
             try:
-                self._live(told.set)
+                self._live(lambda: started.set_result(None))
             except BaseException as error:
-                if told.is_set():
+                if started.done():
                     raise  # it ran: nobody waits in `start` any more
-                failures.append(error)
-                told.set()
+                started.set_exception(error)
 
         self._thread = threading.Thread(target=live, name="barnabas-broker", daemon=True)
         self._thread.start()
-        told.wait()
-        if failures:
-            self._thread.join()
-            self._thread = None
-            raise failures[0]
+
+    def _await_start(self, timeout_s: float | None) -> None:
+        if not wait([self._started], timeout_s).done:
+            raise TimeoutError(
+                f"the node did not start within {timeout_s} s; a majority of the controllers must run"
+            )
+        failure = self._started.exception()
+        if failure is not None:
+            self._stop()
+            raise failure
         # The next life keeps the port: clients that are still there find it again.
         self._port = self.port
-        return self
 
     def stop(self, *, clean: bool = True) -> None:
         """Stop the node; harmless when it does not run. Unless `clean` it ends where it stands, as by
         `kill -9`: what was written stays, nobody is told."""
+        self._stop(clean=clean)
+
+    def _stop(self, *, clean: bool = True, hand_over: bool = True) -> None:
         thread, self._thread = self._thread, None
         loop, node = self._loop, self._node
-        if thread is None or loop is None or node is None:
+        if thread is None or loop is None:
             return
-        if clean:
-            asyncio.run_coroutine_threadsafe(node.stop(), loop).result()
-        self._clean = clean
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        self.faults = Faults(self._call)
+        try:
+            started = node is not None and node.stage is not Stage.STARTING
+            if clean and node is not None and started and self._started.exception() is None:
+                asyncio.run_coroutine_threadsafe(node.stop(hand_over=hand_over), loop).result()
+        finally:
+            self._clean = clean
+            with contextlib.suppress(RuntimeError):  # its start has failed, and the loop is closed
+                loop.call_soon_threadsafe(self._ended.set_result, None)
+            thread.join()
+            self.faults = Faults(self._call)
+
+    def _reset_broken(self) -> None:
+        self._call(lambda _: self._network.reset_broken())
 
     def restart(self, *, clean: bool = True) -> None:
         """Stop, cleanly or not, and start again on the same data and the same port."""
@@ -257,29 +287,35 @@ class Broker:
 
     def _live(self, ready: Callable[[], None]) -> None:
         """The node's life, from its start to its end. Raises what keeps it from starting."""
-        with closing(new_event_loop()) as loop:
-            self._loop = loop
+        assert self._loop is not None
+        with closing(self._loop) as loop:
             asyncio.set_event_loop(loop)
             with closing(open_node_ports(loop, self._disk, self._watch)) as ports:
+                network = self._network = NodeNetwork(ports.network, self._is_cut)
+                ports.network = cast(Network, network)
                 config = BrokerConfig.from_properties(self._properties())
-                node = self._node = Node(config, ports)
+                node = self._node = Node(config, ports, cluster_id=self._cluster_id)
                 if self._watch is not None:
                     clock = self._watch.time.clock_of(loop)
                     self._advance = Advance(self._watch, clock, partial(hurry, node))
                 try:
-                    loop.run_until_complete(node.start())
+                    starting = loop.create_task(node.start())
+                    self._ended.add_done_callback(lambda _: starting.cancel())
+                    loop.run_until_complete(starting)
                 except BaseException:
                     with contextlib.suppress(Exception):  # what failed first is what is told
                         loop.run_until_complete(node.stop())
                     raise
                 ready()
-                loop.run_forever()
+                loop.run_until_complete(self._ended)
                 if not self._clean:
-                    leave_as_it_is(loop, node, ports)
+                    leave_as_it_is(loop, node, ports, network)
 
     def _properties(self) -> dict[str, str]:
         data = self._directory or DATA
         properties = default_properties(data, host=HOST, port=self._port, controller_port=0)
+        if "controller.quorum.voters" in self._overrides:
+            del properties["controller.quorum.bootstrap.servers"]
         untimed = {} if self._watch is None else UNTIMED
         unsynced = IN_MEMORY if self._directory is None else {}
         return {**properties, **QUICK, **unsynced, **untimed, **self._overrides}

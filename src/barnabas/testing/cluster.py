@@ -1,9 +1,9 @@
 """`Cluster`: several real nodes in the test's process, each in a thread of its own.
 
-    with Cluster(3) as cluster:
-        cluster.create_topic("orders", 6)
-        producer = SomeClient(bootstrap_servers=cluster.bootstrap_servers)
-        cluster.kill(cluster.leader("orders", 0))
+with Cluster(3) as cluster:
+    cluster.create_topic("orders", 6)
+    producer = SomeClient(bootstrap_servers=cluster.bootstrap_servers)
+    cluster.kill(cluster.leader("orders", 0))
 """
 
 from __future__ import annotations

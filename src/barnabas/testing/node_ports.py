@@ -15,6 +15,7 @@ from barnabas.testing.virtual.watched import Watch, WatchedExecutor
 
 if TYPE_CHECKING:
     from barnabas.server.node import Node
+    from barnabas.testing.links import NodeNetwork
 
 T = TypeVar("T")
 THREADS = 2
@@ -75,9 +76,11 @@ def hurry(node: Node) -> bool:
     return found
 
 
-def leave_as_it_is(loop: asyncio.AbstractEventLoop, node: Node, ports: NodePorts) -> None:
+def leave_as_it_is(
+    loop: asyncio.AbstractEventLoop, node: Node, ports: NodePorts, network: NodeNetwork
+) -> None:
     """What the operating system does when a process is killed. The loop is not used again."""
-    loop.run_until_complete(_close_sockets(node))
+    loop.run_until_complete(asyncio.gather(network.die(), _close_sockets(node)))
     for task in asyncio.all_tasks(loop):
         task._log_destroy_pending = False  # type: ignore[attr-defined]
     ports.locks.release()
@@ -92,6 +95,7 @@ async def _close_sockets(node: Node) -> None:
             connection.pending.clear()
             if connection.responses.transport is not None:
                 connection.responses.transport.abort()
+    for context in node.listeners:
         # uvloop's own end takes open sockets amiss.
         while context.connections:
             await asyncio.sleep(0)

@@ -3,6 +3,7 @@
 * `kafka`: one broker for the whole run. Tests share it, so each takes its own topics.
 * `kafka_topic`: the name of a new topic of one partition on it, for this test alone.
 * `fresh_kafka`: a broker for this test alone, empty, started anew.
+* `kafka_cluster`: three nodes for this test alone, to stop, kill and cut off.
 
 Override the fixture `kafka_config` (session scope) to give the brokers other configs, and
 `kafka_clock` (session scope, "virtual") to give them a clock that tests move: clients of ours that a
@@ -21,6 +22,7 @@ import pytest
 
 if TYPE_CHECKING:
     from barnabas.testing.broker import Broker
+    from barnabas.testing.cluster import Cluster
 
 
 class _AsWritten:
@@ -41,7 +43,7 @@ sys.meta_path.insert(0, _AsWritten)
 
 @pytest.fixture(scope="session")
 def kafka_config() -> Mapping[str, object]:
-    """Kafka's broker configs of `kafka` and `fresh_kafka`."""
+    """Kafka's broker configs of `kafka`, `fresh_kafka` and `kafka_cluster`."""
     return {}
 
 
@@ -99,3 +101,12 @@ def fresh_kafka(
 
     with Broker(kafka_config, clock=kafka_clock) as broker, broker.on_its_clock():
         yield broker
+
+
+@pytest.fixture
+def kafka_cluster(kafka_config: Mapping[str, object]) -> Iterator[Cluster]:
+    """Three nodes for this test alone, on the machine's clock."""
+    from barnabas.testing.cluster import Cluster
+
+    with Cluster(3, kafka_config) as cluster:
+        yield cluster

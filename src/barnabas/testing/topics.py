@@ -18,13 +18,15 @@ if TYPE_CHECKING:
     from barnabas.server.node import Node
 
 
-async def create_topic(node: Node, name: str, partitions: int, configs: dict[str, str]) -> None:
+async def create_topic(
+    node: Node, name: str, partitions: int, configs: dict[str, str], replication_factor: int = 1
+) -> None:
     """Create a topic. Raises `KafkaError`."""
     broker = node.broker
     topic = CreatableTopic(
         name,
         partitions,
-        1,
+        replication_factor,
         configs=[CreatableTopicConfig(key, value) for key, value in configs.items()],
     )
     request = CreateTopicsRequest([topic], validate_only=False)

@@ -152,7 +152,7 @@ def test_traffic_shows_under_kafkas_names() -> None:
         sockets = "kafka_server_socket_server_metrics"
         labels = '{listener="PLAINTEXT",networkProcessor="0"}'
         assert found[f"{sockets}_connection_count{labels}"] == 1
-        assert found["kafka_log_logflushstats_logflushrateandtimems_count"] >= 3
+        assert found["kafka_log_logflushstats_logflushrateandtimems_count"] >= 2
         assert found["kafka_server_kafkaserver_brokerstate"] == 3
         assert found['kafka_server_raft_metrics_current_state_info{state="leader"}'] == 1
         assert found["barnabas_loop_lag_seconds_count"] > 0

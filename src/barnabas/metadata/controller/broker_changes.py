@@ -25,7 +25,11 @@ Selection = Callable[[Partition], bool]
 
 
 def fence_broker(
-    image: MetadataImage, settings: ControllerSettings, broker_id: int, *, allow_unclean: bool = True
+    image: MetadataImage,
+    settings: ControllerSettings,
+    broker_id: int,
+    *,
+    allow_unclean: bool = True,
 ) -> list[Message]:
     """The broker leaves every ISR and loses its leaderships.
 
@@ -34,7 +38,11 @@ def fence_broker(
     broker = image.cluster.brokers[broker_id]
     records: list[Message] = [
         *partition_updates(
-            image, settings, lambda p: broker_id in p.isr, removed=broker_id, allow_unclean=allow_unclean
+            image,
+            settings,
+            lambda p: broker_id in p.isr,
+            removed=broker_id,
+            allow_unclean=allow_unclean,
         )
     ]
     records.append(

@@ -13,7 +13,14 @@ UNKNOWN_OFFSET = (1 << 63) - 1
 
 
 class _Session:
-    __slots__ = ("contact_ms", "epoch", "heartbeats", "metadata_offset", "registered_at", "shutdown_at")
+    __slots__ = (
+        "contact_ms",
+        "epoch",
+        "heartbeats",
+        "metadata_offset",
+        "registered_at",
+        "shutdown_at",
+    )
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch

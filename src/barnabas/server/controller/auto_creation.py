@@ -132,7 +132,9 @@ class AutoCreation:
             if not broker.metadata.active:
                 from barnabas.server.controller.forwarding import forward_as
 
-                response = await forward_as(broker, origin, request, CreateTopicsRequest.VERSIONS[1])
+                response = await forward_as(
+                    broker, origin, request, CreateTopicsRequest.VERSIONS[1]
+                )
             response = response or await create(broker, request, mutations.take)
             _, refused = await broker.slices.split(
                 lambda topic: topic.error_code in _THERE, response.topics

@@ -126,7 +126,6 @@ class ControllerChannel:
     async def send_remote(self, request: Message, response: type[Response]) -> Response | None:
         """One attempt at another node; None if no controller is known or it does not answer."""
 
-
         endpoint = self._store.controller.endpoint
         if endpoint is None or self._closed:
             return None

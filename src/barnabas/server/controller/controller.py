@@ -84,7 +84,9 @@ class Controller:
 
             return await create(self._broker, request, free)
         try:
-            decide = self._decider(api.name, request, api.max_version if version is None else version)
+            decide = self._decider(
+                api.name, request, api.max_version if version is None else version
+            )
             return await self._submit(decide)
         except KafkaError as error:
             if api.name == "BrokerRegistration" and error.code is not ErrorCode.NOT_CONTROLLER:
@@ -242,7 +244,9 @@ class Controller:
             )
             if fenced is not None:
                 self.timed_out_heartbeats += 1
-                log.warning("broker %d is fenced: no heartbeat for %d ms", fenced, sessions.timeout_ms)
+                log.warning(
+                    "broker %d is fenced: no heartbeat for %d ms", fenced, sessions.timeout_ms
+                )
 
     async def elect_unclean(self) -> None:
         """Give leaderless partitions a leader where their topic allows an unclean election."""

@@ -75,9 +75,7 @@ async def forward_as(broker: Broker, origin: Origin, message: Message, version: 
     frame = bytearray()
     write_request_header(frame, api.key, version, 0, origin.client_id)
     await broker.slices.run(codec.write_in_slices(message, version, frame))
-    envelope = EnvelopeRequest(
-        frame, encode_principal(origin.principal), _packed(origin.host)
-    )
+    envelope = EnvelopeRequest(frame, encode_principal(origin.principal), _packed(origin.host))
 
     async def attempt() -> Message | None:
         if store.active:

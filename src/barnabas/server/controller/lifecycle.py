@@ -6,13 +6,11 @@ say: the two live and die together.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from barnabas.config.values import listen_address
 from barnabas.metadata.features import (
     MV_CONTROLLER_REGISTRATION,
     MV_CORDONED_LOG_DIRS,
@@ -104,7 +102,9 @@ class Lifecycle:
             [controller_messages.Listener(*endpoint) for endpoint in endpoints],
             [controller_messages.Feature(n, r.min, r.max) for n, r in supported_features().items()],
         )
-        response = await self._channel.send(request, ControllerRegistrationResponse, timeout_ms=None)
+        response = await self._channel.send(
+            request, ControllerRegistrationResponse, timeout_ms=None
+        )
         if response.error_code:
             log.warning("the controller could not register: %s", _name(response.error_code))
 
@@ -269,7 +269,9 @@ class Lifecycle:
         elif delta.cluster is not None and len(brokers) > 1:
             # A broker that is shutting down waits for the others' offsets; one that was fenced by
             # mistake is unfenced by its next heartbeat.
-            leaving = any(each.in_controlled_shutdown and not each.fenced for each in brokers.values())
+            leaving = any(
+                each.in_controlled_shutdown and not each.fenced for each in brokers.values()
+            )
             if leaving or (own is not None and own.fenced):
                 self._heartbeat_now()
 

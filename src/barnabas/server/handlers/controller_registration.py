@@ -18,7 +18,9 @@ if TYPE_CHECKING:
     from barnabas.server.requests.request import Request
 
 
-async def handle(broker: Broker, request: Request, message: ControllerRegistrationRequest) -> Message:
+async def handle(
+    broker: Broker, request: Request, message: ControllerRegistrationRequest
+) -> Message:
     """Record a controller's listeners and features."""
     if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
         return ControllerRegistrationResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)

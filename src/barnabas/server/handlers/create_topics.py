@@ -51,9 +51,7 @@ async def handle(
             for name in sorted({topic.name for topic in others})
         ]
     mutations = broker.mutations(request, strict_from=QUOTA_ERROR_FROM)
-    response = await create(
-        broker, message, mutations.take, forwarded=request.via_broker
-    )
+    response = await create(broker, message, mutations.take, forwarded=request.via_broker)
     async for result in broker.slices.each(response.topics):
         if not broker.allowed.topic(request, Operation.DESCRIBE_CONFIGS, result.name):
             result.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED

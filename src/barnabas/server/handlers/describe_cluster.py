@@ -49,7 +49,9 @@ def handle(
     return DescribeClusterResponse(
         endpoint_type=wanted,
         cluster_id=broker.cluster_id,
-        controller_id=broker.metadata.controller.node_id if on_controller else broker.controller_for_clients(),
+        controller_id=broker.metadata.controller.node_id
+        if on_controller
+        else broker.controller_for_clients(),
         brokers=[
             DescribeClusterBroker(n.id, n.host, n.port, n.rack, n.fenced)
             for n in (
