@@ -216,8 +216,8 @@ def test_lines_go_in_and_come_out(sh: Shell, topic: str) -> None:
     assert sh("consume", topic, "--partition", "0") == b""
 
 
-def test_an_unfinished_last_line_counts_and_empty_lines_do(sh: Shell, topic: str) -> None:
-    sh("produce", topic, "-p", "0", stdin=b"a\n\nb")
+def test_an_unfinished_last_line_counts_and_empty_lines_may(sh: Shell, topic: str) -> None:
+    sh("produce", topic, "-p", "0", "-d", "\\n", stdin=b"a\n\nb")
     assert sh("consume", topic) == b"a\n\nb\n"
 
 
@@ -278,11 +278,11 @@ def test_the_summary_and_the_report(sh: Shell, topic: str) -> None:
     assert "partition 1: last offset 2" in told
 
 
-def test_bad_input_is_named_and_what_came_before_is_there(sh: Shell, topic: str) -> None:
+def test_bad_input_is_named_and_nothing_is_sent(sh: Shell, topic: str) -> None:
     code, told = sh.fail("produce", topic, "-f", "json", stdin=b'{"value":"a"}\nnope\n')
     assert code == Exit.USAGE
-    assert "record 2" in told
-    assert sh("consume", topic) == b"a\n"
+    assert "line 2" in told
+    assert sh("consume", topic) == b""
     assert sh.fail("produce", topic, "-p", "3", stdin=b"x")[0] == Exit.NOT_FOUND
     assert sh.fail("consume", topic, "-p", "3")[0] == Exit.NOT_FOUND
     assert sh.fail("consume", f"{topic}-nope")[0] == Exit.NOT_FOUND

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final, Literal, TypeAlias
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import BOOTSTRAP_SERVERS, given_settings, parse_bootstrap
 from barnabas.cli.output import note
 from barnabas.client.admin.settings import admin_settings
+from barnabas.client.config import ClientConfig, ProducerConfig
 
 Role: TypeAlias = Literal["admin", "producer", "consumer"]
 _ROLES: Final[tuple[Role, ...]] = ("admin", "producer", "consumer")
 _DEFAULTS: Final = {"client.id": "barnabas-cli", "default.api.timeout.ms": 15_000}
+MAX_REQUEST_BYTES: Final = 16 * 1024 * 1024
 _JAVA_CLASSES: Final = (".serializer", ".deserializer")
 
 
@@ -48,6 +51,44 @@ def client_settings(
     except (ValueError, TypeError) as error:
         raise Failure(f"{str(error).rstrip('.')}.", Exit.USAGE) from None
     return settings
+
+
+def producer_configs(
+    bootstrap: str,
+    acks: str | None = None,
+    compression: str | None = None,
+    batch_size: int | None = None,
+    linger_ms: int | None = None,
+    level: int | None = None,
+    *,
+    record_bytes: int = 0,
+) -> tuple[ClientConfig, ProducerConfig]:
+    """The configs of a command that produces, from its options (None: not given) and settings."""
+    from barnabas.client.producer.settings import producer_settings
+
+    codec = (compression or given_settings().get("compression.type") or "none").lower()
+    if level is not None and codec not in ("gzip", "lz4", "zstd"):
+        raise Failure("--level needs --compression gzip, lz4 or zstd.", Exit.USAGE)
+    options = {
+        "acks": acks,
+        "compression.type": compression,
+        "batch.size": batch_size,
+        "linger.ms": linger_ms,
+        f"compression.{codec}.level": level,
+    }
+    defaults = {
+        "batch.size": 262_144,
+        "linger.ms": 5,
+        "max.request.size": max(MAX_REQUEST_BYTES, batch_size or 0, 2 * record_bytes),
+    }
+    chosen = {name: value for name, value in options.items() if value is not None}
+    made = producer_settings(client_settings(bootstrap, "producer", defaults, chosen), {})
+    if made.producer.transactional_id is not None:
+        raise Failure("This command uses no transactions; leave out transactional.id.", Exit.USAGE)
+    memory = max(made.producer.buffer_memory, 2 * made.producer.max_request_size)
+    if given_settings().get("buffer.memory") is not None:
+        return made.client, made.producer
+    return made.client, replace(made.producer, buffer_memory=memory)
 
 
 def _unknown(role: Role, name: str, value: str) -> str | None:

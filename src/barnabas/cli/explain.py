@@ -4,9 +4,16 @@ from __future__ import annotations
 
 from errno import ENOSPC
 
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.client.admin.errors import AdminError, item_text
-from barnabas.client.errors import CannotConnect, ClientError, DeliveryFailed, RequestTimedOut
+from barnabas.client.errors import (
+    CannotConnect,
+    ClientError,
+    DeliveryFailed,
+    RecordTooLarge,
+    RequestTimedOut,
+)
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 _NOT_FOUND = frozenset(
@@ -29,16 +36,28 @@ _HINTS = {
     ErrorCode.INVALID_REPLICATION_FACTOR: "See the brokers with: barnabas cluster describe",
     ErrorCode.BROKER_ID_NOT_REGISTERED: "See the brokers with: barnabas cluster describe",
     ErrorCode.INVALID_UPDATE_VERSION: "See the levels with: barnabas cluster features list",
-    ErrorCode.MESSAGE_TOO_LARGE: "The topic's max.message.bytes is the limit for a batch; "
-    "raise it, or lower --batch-size.",
+    ErrorCode.MESSAGE_TOO_LARGE: "Raise the topic's limit with: "
+    "barnabas topics alter TOPIC --set max.message.bytes=BYTES",
+    ErrorCode.INVALID_TIMESTAMP: "Timestamps are milliseconds. The topic's limits are "
+    "message.timestamp.before.max.ms and message.timestamp.after.max.ms.",
     ErrorCode.OFFSET_OUT_OF_RANGE: "See the offsets with: barnabas topics describe TOPIC --offsets",
 }
 
 
 def explain(error: Exception) -> Failure | None:
     """The failure that an error means, None for one that is not the client's."""
-    if isinstance(error, Failure):
-        return error
+    failure = error if isinstance(error, Failure) else _explained(error)
+    if failure is not None:  # messages quote names that others chose; only ours have several lines
+        failure.message = printable(failure.message, "\n" if failure is error else "")
+        failure.hint = failure.hint and printable(failure.hint, "\n")
+    return failure
+
+
+def _explained(error: Exception) -> Failure | None:
+    if isinstance(error, RecordTooLarge):
+        return Failure(f"{error}.", Exit.USAGE, "Raise the limit with -X max.request.size=BYTES.")
+    if isinstance(error, UnicodeEncodeError):
+        return Failure("An argument is not valid UTF-8, or the output cannot show it.", Exit.USAGE)
     if isinstance(error, CannotConnect):
         return Failure(
             f"Cannot connect: {error}.",
@@ -46,10 +65,16 @@ def explain(error: Exception) -> Failure | None:
             "Start a node with `barnabas start`, or name one with --bootstrap HOST:PORT.",
         )
     if isinstance(error, RequestTimedOut):
-        return Failure(f"{error}.", Exit.TIMED_OUT)
+        return Failure(
+            f"{error}.", Exit.TIMED_OUT, "Wait longer with -X default.api.timeout.ms=MS."
+        )
     if isinstance(error, DeliveryFailed):
         known = "it may have been written" if error.maybe_written else "it was not written"
-        return Failure(f"Not delivered, {known}: {error}.", Exit.TIMED_OUT)
+        return Failure(
+            f"Not delivered, {known}: {error}.",
+            Exit.TIMED_OUT,
+            "Try for longer with -X delivery.timeout.ms=MS.",
+        )
     if isinstance(error, AdminError):
         return _first(error)
     if isinstance(error, KafkaError):

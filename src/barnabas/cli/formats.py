@@ -9,12 +9,16 @@ another JSON value (an object, a number) is sent as its JSON text, headers may b
 from __future__ import annotations
 
 import json
+import os
+import re
 from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from barnabas.cli.escaping import printable, printable_bytes, printable_json
 from barnabas.records.record import Headers, Record
+from barnabas.serialization.json_text import dumped, loaded_as_written
 
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "\\": "\\"}
 _HEX = frozenset("0123456789abcdefABCDEF")
@@ -23,6 +27,7 @@ _FIELDS = frozenset(
 )
 MAX_PIECE_BYTES = 100 * 1024 * 1024
 """A longer record can't be sent anyway: Kafka's nodes take no larger request."""
+NO_TIME = -1
 _MAX_TIMESTAMP = 2**63 - 1
 
 
@@ -30,7 +35,7 @@ class BadInput(ValueError):
     """A record in the input can't be understood. `number` counts from 1."""
 
     def __init__(self, number: int, reason: str) -> None:
-        super().__init__(f"record {number}: {reason}")
+        super().__init__(f"line {number}: {reason}")
 
 
 class NewRecord(NamedTuple):
@@ -49,7 +54,7 @@ def unescape(text: str) -> bytes:
     rest = iter(text)
     for char in rest:
         if char != "\\":
-            out += char.encode()
+            out += os.fsencode(char)
             continue
         code = next(rest, "")
         if code == "x":
@@ -64,11 +69,17 @@ def unescape(text: str) -> bytes:
     return bytes(out)
 
 
+def too_long(limit: int) -> str:
+    """The complaint about a record that is larger than a request may be."""
+    return f"longer than {limit} bytes; raise the limit with -X max.request.size=BYTES"
+
+
 class Splitter:
     """Cuts a stream of bytes at a delimiter. The last piece needs none."""
 
-    def __init__(self, delimiter: bytes) -> None:
+    def __init__(self, delimiter: bytes | None, max_bytes: int | None = None) -> None:
         self._delimiter = delimiter
+        self._max_bytes = max_bytes or MAX_PIECE_BYTES
         self._rest = bytearray()
         self._number = 1
 
@@ -76,11 +87,11 @@ class Splitter:
         """The pieces that end in `data`. Raises `BadInput` for one that is far too long."""
         rest = self._rest
         # Only the seam can hold a delimiter that is in neither part.
-        seam = bytes(rest[len(rest) - len(self._delimiter) + 1 :])
-        if self._delimiter not in seam + data:
+        seam = bytes(rest[-len(self._delimiter or b"-") :])
+        if self._delimiter is None or self._delimiter not in seam + data:
             rest += data
-            if len(rest) > MAX_PIECE_BYTES:
-                raise BadInput(self._number, f"longer than {MAX_PIECE_BYTES} bytes")
+            if len(rest) > self._max_bytes:
+                raise BadInput(self._number, too_long(self._max_bytes))
             return []
         pieces = (bytes(rest) + data).split(self._delimiter)
         self._rest = bytearray(pieces.pop())
@@ -96,7 +107,16 @@ class Splitter:
 class RawReader:
     """Pieces of input to records: value, or key, separator, value."""
 
-    def __init__(self, key_separator: bytes | None, null: bytes | None, headers: Headers) -> None:
+    def __init__(
+        self,
+        key_separator: bytes | None,
+        null: bytes | None,
+        headers: Headers,
+        *,
+        skip_blank: bool = False,
+    ) -> None:
+        self.skipped = 0
+        self._skip_blank = skip_blank and (null != b"" or key_separator is not None)
         self._separator = key_separator
         self._null = null
         self._headers = headers
@@ -107,12 +127,16 @@ class RawReader:
         separator, null, headers = self._separator, self._null, self._headers
         for piece in pieces:
             self._number += 1
+            if self._skip_blank and not (piece if separator is None else piece.strip()):
+                self.skipped += separator is None
+                continue
             key: bytes | None = None
             value: bytes | None = piece
             if separator is not None:
                 key, found, value = piece.partition(separator)
                 if not found:
-                    raise BadInput(self._number, f"no key separator in {piece[:60]!r}")
+                    shown = f"{repr(separator)[1:]} in {repr(piece[:60])[1:]}"
+                    raise BadInput(self._number, f"no key separator {shown}")
                 if key == null:
                     key = None
             if value == null:
@@ -134,23 +158,63 @@ class JsonReader:
             if not piece.strip():
                 continue
             try:
-                yield self._record(json.loads(piece))
+                yield self._record(_json_object(piece), piece)
             except ValueError as error:
                 raise BadInput(self._number, str(error)) from None
 
-    def _record(self, line: object) -> NewRecord:
-        if not isinstance(line, dict):
-            raise ValueError("not a JSON object")
+    def _record(self, line: dict[str, object], _piece: bytes) -> NewRecord:
         unknown = sorted(set(line) - _FIELDS)
         if unknown:
-            raise ValueError(f"unknown field {unknown[0]!r}")
+            raise ValueError(
+                f"unknown field {unknown[0]!r}. -f json takes key, value, headers, timestamp and "
+                "partition; plain JSON Lines load without -f json (see --key-field)"
+            )
+        timestamp = line.get("timestamp")
         return NewRecord(
             _to_bytes(line.get("key")),
             _to_bytes(line.get("value")),
             self._headers + _to_headers(line.get("headers")),
-            _to_int(line.get("timestamp"), "timestamp", _MAX_TIMESTAMP),
+            _to_int(None if timestamp == NO_TIME else timestamp, "timestamp", _MAX_TIMESTAMP),
             _to_int(line.get("partition"), "partition", 2**31 - 1),
         )
+
+
+class FieldReader(JsonReader):
+    """Plain JSON Lines: each line is a value as it stands, and one of its fields is the key."""
+
+    def __init__(self, field: str, headers: Headers) -> None:
+        super().__init__(headers)
+        self._field = field
+
+    def _record(self, line: dict[str, object], piece: bytes) -> NewRecord:
+        key: object = line
+        for name in [self._field] if self._field in line else self._field.split("."):
+            if not isinstance(key, dict) or name not in key:
+                fields = ", ".join(list(line)[:20])
+                raise ValueError(f"no field {self._field!r}; the fields are {fields}")
+            key = key[name]
+        return NewRecord(_to_bytes(key), piece.strip(), self._headers)
+
+
+def _json_object(piece: bytes) -> dict[str, object]:
+    start = piece.strip()
+    if start.startswith(b"["):
+        raise ValueError(
+            "not a JSON object: this is a JSON array, not JSON Lines; convert it with jq -c '.[]'"
+        )
+    try:
+        line = loaded_as_written(piece)
+    except UnicodeDecodeError:
+        raise ValueError("not UTF-8; name the encoding, such as --encoding cp1252") from None
+    except json.JSONDecodeError as error:
+        if start.startswith(b"{") and error.pos >= len(error.doc.rstrip()):
+            raise ValueError(
+                "the object does not end on its line; convert JSON to JSON Lines with jq -c ."
+            ) from None
+        raise ValueError(f"not JSON ({error.msg}, column {error.colno})") from None
+    if not isinstance(line, dict):
+        raise ValueError("not a JSON object")
+    return line
 
 
 def _to_bytes(value: object) -> bytes | None:
@@ -163,7 +227,7 @@ def _to_bytes(value: object) -> bytes | None:
             return b64decode(value["base64"], validate=True)
         except (Base64Error, TypeError, ValueError):
             raise ValueError("base64 text is damaged") from None
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+    return dumped(value)
 
 
 def _to_headers(value: object) -> Headers:
@@ -223,6 +287,81 @@ def raw_writer(delimiter: bytes, key_separator: bytes | None, null: bytes) -> Re
     return write
 
 
+def _length(data: bytes | None) -> int:
+    return -1 if data is None else data.size if isinstance(data, _Shown) else len(data)
+
+
+_DIRECTIVES: dict[bytes, Callable[[str, int, Record, bytes], bytes]] = {
+    b"s": lambda _t, _p, record, null: null if record.value is None else record.value,
+    b"k": lambda _t, _p, record, null: null if record.key is None else record.key,
+    b"t": lambda topic, _p, _r, _n: topic.encode(),
+    b"p": lambda _t, partition, _r, _n: b"%d" % partition,
+    b"o": lambda _t, _p, record, _n: b"%d" % record.offset,
+    b"T": lambda _t, _p, record, _n: b"%d" % record.timestamp,
+    b"S": lambda _t, _p, record, _n: b"%d" % _length(record.value),
+    b"K": lambda _t, _p, record, _n: b"%d" % _length(record.key),
+    b"R": lambda _t, _p, record, _n: _length(record.value).to_bytes(4, "big", signed=True),
+    b"h": lambda _t, _p, record, _n: b",".join(
+        name.encode(errors="backslashreplace") + b"=" + (b"NULL" if value is None else value)
+        for name, value in record.headers
+    ),
+    b"%": lambda _t, _p, _r, _n: b"%",
+}
+_DIRECTIVES |= {b"v": _DIRECTIVES[b"s"], b"V": _DIRECTIVES[b"S"], b"d": _DIRECTIVES[b"T"]}  # rpk's
+
+
+def template_writer(template: str, null: bytes) -> RecordWriter:
+    """Records by a format string of kcat's, such as `%k: %s\\n`. Raises `ValueError`."""
+    first, *rest = re.split(rb"%(.?)", unescape(template), flags=re.DOTALL)
+    for letter in rest[::2]:
+        if letter not in _DIRECTIVES:
+            raise ValueError(f"%{letter.decode(errors='replace')} is unknown")
+    parts = [(_DIRECTIVES[one], text) for one, text in zip(rest[::2], rest[1::2], strict=True)]
+
+    def write(topic: str, partition: int, _time_type: str, records: Iterable[Record]) -> bytes:
+        out = []
+        for record in records:
+            out.append(first)
+            for directive, text in parts:
+                out += (directive(topic, partition, record, null), text)
+        return b"".join(out)
+
+    return write
+
+
+def for_terminal(writer: RecordWriter) -> RecordWriter:
+    """`writer` with the control characters in keys, values and headers escaped."""
+
+    def safe(data: bytes | None) -> bytes | None:
+        return None if data is None else _Shown(data)
+
+    def write(topic: str, partition: int, time_type: str, records: Iterable[Record]) -> bytes:
+        shown = [
+            Record(
+                each.offset,
+                each.timestamp,
+                safe(each.key),
+                safe(each.value),
+                tuple((printable(name), safe(value)) for name, value in each.headers),
+            )
+            for each in records
+        ]
+        return writer(topic, partition, time_type, shown)
+
+    return write
+
+
+class _Shown(bytes):
+    """Escaped bytes that know their original length."""
+
+    size: int
+
+    def __new__(cls, data: bytes) -> _Shown:
+        self = super().__new__(cls, printable_bytes(data))
+        self.size = len(data)
+        return self
+
+
 def json_writer() -> RecordWriter:
     """One JSON object per line."""
     dump = json.JSONEncoder(ensure_ascii=False).encode
@@ -244,6 +383,6 @@ def json_writer() -> RecordWriter:
             for record in records
         ]
         lines.append("")
-        return "\n".join(lines).encode()
+        return printable_json("\n".join(lines)).encode()
 
     return write

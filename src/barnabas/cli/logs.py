@@ -11,9 +11,10 @@ import sys
 from datetime import UTC, datetime
 from typing import TextIO
 
+from barnabas.cli.escaping import printable, printable_json
+
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _COLOURS = {"DEBUG": "2", "INFO": "32", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
-_LINE_ENDS = str.maketrans({"\n": "\\n", "\r": "\\r"})
 
 
 def _extra(record: logging.LogRecord) -> dict[str, object]:
@@ -35,11 +36,11 @@ class HumanFormatter(logging.Formatter):
             level = f"\x1b[{_COLOURS.get(record.levelname, '0')}m{level}\x1b[0m"
         name = record.name.removeprefix("barnabas.")
         extra = "".join(f" {key}={value}" for key, value in _extra(record).items())
-        text = (record.getMessage() + extra).translate(_LINE_ENDS)
+        text = printable(record.getMessage() + extra)
         line = f"{clock}.{int(record.msecs):03d} {level} {name}: {text}"
         if record.exc_info:
             trace = self.formatException(record.exc_info)
-            line += "".join(f"\n    {part}" for part in trace.splitlines())
+            line += "".join(f"\n    {printable(part)}" for part in trace.split("\n"))
         return line
 
 
@@ -60,7 +61,7 @@ class JsonFormatter(logging.Formatter):
         event |= _extra(record)
         if record.exc_info:
             event["exception"] = self.formatException(record.exc_info)
-        return json.dumps(event, ensure_ascii=False, default=str)
+        return printable_json(json.dumps(event, ensure_ascii=False, default=str))
 
 
 def set_up(form: str, level: str, stream: TextIO | None = None) -> None:

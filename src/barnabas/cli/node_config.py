@@ -29,19 +29,15 @@ def node_properties(
     file: Mapping[str, str] | None, options: StartOptions, default_data: str
 ) -> dict[str, str]:
     """The properties of the node: the file (or defaults), then options, then overrides."""
-    if file is None:
-        port = DEFAULT_PORT if options.port is None else options.port
-        beside = port - 1 if port == 65_535 else port + 1
-        # The controller stays on loopback, whatever host the clients are offered.
-        properties = default_properties(
-            default_data, host=DEFAULT_HOST, port=port, controller_port=beside if port else 0
-        )
-    else:
-        properties = dict(file)
+    properties = dict(file or {})
+    if is_partial(properties):
+        properties = _with_defaults(properties, options, default_data)
     if options.data is not None:
         properties.pop("log.dir", None)
         properties["log.dirs"] = options.data
     if options.host is not None or options.port is not None:
+        if "advertised.listeners" in properties:
+            properties["advertised.listeners"] = _advertised(properties, options)
         properties["listeners"] = _moved(properties, options)
     if options.advertise is not None:
         name = _client_listener(properties)
@@ -52,6 +48,58 @@ def node_properties(
         properties[METRICS_LISTENER] = f"{_literal(host)}:{options.metrics_port}"
     properties.update(options.overrides)
     return properties
+
+
+def is_partial(file: Mapping[str, str]) -> bool:
+    """Whether properties say nothing of the node's place in a cluster, so that defaults apply."""
+    placing = ("process.roles", "controller.quorum.", "controller.listener.", "zookeeper.connect")
+    return not any(name.startswith(placing) for name in file)
+
+
+def _with_defaults(file: dict[str, str], options: StartOptions, data: str) -> dict[str, str]:
+    """The properties of a single node, with those of the file on top."""
+    port = options.port
+    if port is None:
+        listed = "".join(_entries(file)[:1]).rpartition(":")[2]
+        port = int(listed) if listed.isdecimal() else DEFAULT_PORT
+    beside = port - 1 if port == 65_535 else port + 1
+    while port and f":{beside}" in file.get("listeners", ""):
+        beside += 1
+    # The controller stays on loopback, whatever host the clients are offered.
+    defaults = default_properties(
+        data, host=DEFAULT_HOST, port=port, controller_port=beside if port else 0
+    )
+    for synonym, name in (("log.dir", "log.dirs"), ("broker.id", "node.id")):
+        if synonym in file:
+            defaults[name] = file[synonym]
+    properties = defaults | file
+    for name, entry in (
+        ("listeners", _entries(defaults)[-1]),
+        ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT"),
+    ):
+        if name in file and "CONTROLLER:" not in file[name].upper():
+            properties[name] = f"{file[name].strip()},{entry}"
+    return properties
+
+
+def _advertised(properties: Mapping[str, str], options: StartOptions) -> str:
+    """The advertised listeners of a file, after its client listener has moved.
+
+    A host or port that differed from the listener's belongs to a proxy or a port mapping, and stays.
+    """
+    prefix = f"{_client_listener(properties)}://"
+    old = next((entry for entry in _entries(properties) if entry.upper().startswith(prefix)), "")
+    old_host, _, old_port = old[len(prefix) :].rpartition(":")
+    entries = [entry.strip() for entry in properties["advertised.listeners"].split(",")]
+    for at, entry in enumerate(entries):
+        if entry.upper().startswith(prefix):
+            host, _, port = entry[len(prefix) :].rpartition(":")
+            if options.port is not None and port == old_port:
+                port = str(options.port)
+            if options.host is not None and host in (old_host, DEFAULT_HOST, "127.0.0.1"):
+                host = _literal(options.host) or host
+            entries[at] = f"{prefix}{host}:{port}"
+    return ",".join(entries)
 
 
 def everywhere(options: StartOptions) -> StartOptions:

@@ -8,22 +8,27 @@ from collections.abc import Sequence
 
 import click
 
+from barnabas.cli.escaping import printable, printable_json
+
 Row = Sequence[object]
 
 
 def emit(data: object, form: str) -> None:
     """Print plain data (dicts, lists, scalars) as "json" or "yaml"."""
     if form == "json":
-        click.echo(json.dumps(data, indent=2, ensure_ascii=False))
+        click.echo(printable_json(json.dumps(data, indent=2, ensure_ascii=False)))
         return
     import yaml  # slow to import, and rarely wanted
 
-    click.echo(yaml.safe_dump(data, sort_keys=False, allow_unicode=True).rstrip("\n"))
+    text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)
+    if printable(text, "\n") != text:
+        text = yaml.safe_dump(data, sort_keys=False)
+    click.echo(text.rstrip("\n"))
 
 
 def table(columns: Sequence[str], rows: Sequence[Row], *, right: Sequence[str] = ()) -> None:
     """Print rows under column titles; `right` names columns that are aligned to the right."""
-    cells = [["" if cell is None else str(cell) for cell in row] for row in rows]
+    cells = [["" if cell is None else printable(cell) for cell in row] for row in rows]
     if sys.stdout.isatty():
         _rich_table(columns, cells, right)
         return
@@ -62,4 +67,4 @@ def counted(number: int, noun: str) -> str:
 
 def note(text: str) -> None:
     """One line for the person in front of it, on stderr, so that stdout stays clean for data."""
-    click.echo(text, err=True)
+    click.echo(printable(text), err=True)

@@ -13,6 +13,7 @@ from contextlib import suppress
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.formats import RecordWriter
+from barnabas.cli.last_records import last_records
 from barnabas.cli.output import note
 from barnabas.cli.positions import Anchor, Start, clamp
 from barnabas.cli.progress import ProgressBar
@@ -26,8 +27,7 @@ from barnabas.records.record import Record
 
 Offsets = dict[TopicPartition, int]
 SETTINGS: Mapping[str, object] = {
-    "client.id": "barnabas-cli",
-    "default.api.timeout.ms": 15_000,
+    "isolation.level": "read_uncommitted",
     "auto.commit.interval.ms": 1_000,
 }
 POLL_MS = 200
@@ -41,60 +41,75 @@ class Job:
 
     def __init__(
         self,
-        topic: str,
+        topics: Sequence[str],
         start: Start,
         only: frozenset[int],
         writer: RecordWriter,
+        settings: Mapping[str, object],
         *,
+        until: Start | None,
         follow: bool,
         limit: int | None,
     ) -> None:
         self.count = 0
         self.took_ms = 0
-        self.topic = topic
-        self.follow = follow
+        self.topics = topics
+        self.title = ", ".join(topics)
+        self.settings = settings
         self.limit = limit
+        self._follow = follow
         self._start = start
+        self._until = until
         self._only = only
         self._writer = writer
 
     def partitions(self, consumer: Consumer) -> list[TopicPartition]:
         """What is read. Raises `Failure` for a partition that there is not."""
-        there = consumer.partitions_for(self.topic)
-        missing = sorted(self._only - set(there))
-        if missing:
-            raise Failure(
-                f"Topic {self.topic} has partitions 0 to {len(there) - 1}, not {missing[0]}.",
-                Exit.NOT_FOUND,
-            )
-        return [(self.topic, index) for index in sorted(self._only or there)]
+        names = []
+        for topic in self.topics:
+            there = consumer.partitions_for(topic)
+            missing = sorted(self._only - set(there))
+            if missing:
+                raise Failure(
+                    f"Topic {topic} has partitions 0 to {len(there) - 1}, not {missing[0]}.",
+                    Exit.NOT_FOUND,
+                )
+            names += [(topic, index) for index in sorted(self._only or there)]
+        return names
 
-    def range(self, consumer: Consumer, names: Sequence[TopicPartition]) -> tuple[Offsets, Offsets]:
-        """Where to begin, and where the partitions end now."""
+    def starts(self, consumer: Consumer, names: Sequence[TopicPartition]) -> Offsets:
+        """Where to begin."""
         ends = consumer.end_offsets(*names)
-        anchor, number = self._start
-        if anchor is Anchor.END:
-            return dict(ends), ends
-        if anchor in (Anchor.AGO, Anchor.TIME):
-            when = number if anchor is Anchor.TIME else max(wall_ms() - number, 0)
-            found = consumer.offsets_for_times(dict.fromkeys(names, when))
-            # Absent: nothing that young.
-            return {
-                n: min(found[n].offset, ends[n]) if n in found else ends[n] for n in names
-            }, ends
-        first = consumer.beginning_offsets(*names)
-        return {name: self._begin(name, first[name], ends[name]) for name in names}, ends
-
-    def _begin(self, name: TopicPartition, first: int, end: int) -> int:
-        anchor, number = self._start
-        if anchor is Anchor.LAST:
-            return clamp(end - number, first, end)
-        if anchor is Anchor.OFFSET:
-            if not first <= number <= end:
-                held = f"offsets {first} to {end - 1}" if end > first else "nothing"
+        wanted = self._offsets(consumer, self._start, ends)
+        if self._start.anchor is not Anchor.OFFSET:
+            return wanted
+        number = self._start.number
+        for name, first in consumer.beginning_offsets(*names).items():
+            wanted[name] = clamp(number, first, ends[name])
+            if wanted[name] != number:
+                held = f"offsets {first} to {ends[name] - 1}" if ends[name] > first else "nothing"
                 note(f"{name[0]}-{name[1]} holds {held}, not {number}: the nearest is taken")
-            return clamp(number, first, end)
-        return first
+        return wanted
+
+    def stops(self, consumer: Consumer, names: Sequence[TopicPartition]) -> Offsets:
+        """Where to stop; empty while that is not known."""
+        until = self._until
+        if self._follow and (until is None or (until.time_ms(wall_ms()) or 0) > wall_ms()):
+            return {}
+        ends = consumer.end_offsets(*names)
+        stops = ends if until is None else self._offsets(consumer, until, ends)
+        return stops if self._follow else {name: min(stops[name], ends[name]) for name in ends}
+
+    def _offsets(self, consumer: Consumer, position: Start, ends: Offsets) -> Offsets:
+        time = position.time_ms(wall_ms())
+        if time is not None:
+            found = consumer.offsets_for_times(dict.fromkeys(ends, time))  # absent: none so young
+            return {n: min(found[n].offset, end) if n in found else end for n, end in ends.items()}
+        if position.anchor is Anchor.LAST:
+            return last_records(self.settings, list(ends), position.number, ends)
+        if position.anchor is Anchor.OFFSET:
+            return dict.fromkeys(ends, position.number)
+        return dict(ends) if position.anchor is Anchor.END else consumer.beginning_offsets(*ends)
 
     def cut(self, batch: Batch, end: int | None) -> tuple[bytes, int]:
         """The text of the records below the end and within the limit, and how many those are."""
@@ -110,34 +125,35 @@ class Job:
         return text, len(records)
 
 
-def print_partitions(job: Job, settings: Mapping[str, object]) -> None:
+def print_partitions(job: Job) -> None:
     """Print up to the ends, the limit, or an interrupt (KeyboardInterrupt)."""
     begun = monotonic_ms()
-    with Consumer({**SETTINGS, **settings}) as consumer:
-        starts, ends = job.range(consumer, job.partitions(consumer))
-        wanted = [name for name, start in starts.items() if job.follow or start < ends[name]]
+    with Consumer(job.settings) as consumer:
+        names = job.partitions(consumer)
+        starts, ends = job.starts(consumer, names), job.stops(consumer, names)
+        wanted = [name for name in names if not ends or starts[name] < ends[name]]
         consumer.assign(wanted)
         for name in wanted:
             consumer.seek(name, starts[name])
-        total = None if job.follow else sum(ends[name] - starts[name] for name in wanted)
-        title, busy = f"from {job.topic}", sys.stdout.isatty()
+        total = sum(ends[name] - starts[name] for name in wanted) if ends else None
+        title, busy = f"from {job.title}", sys.stdout.isatty()
         with ProgressBar(title, total, monotonic_ms, as_bytes=False, hidden=busy) as bar:
-            printer = Printer(consumer, job, {} if job.follow else ends)
+            printer = Printer(consumer, job, names, ends)
             while wanted and job.count != job.limit and not printer.at_ends():
                 bar.advance(printer.turn())
     job.took_ms = monotonic_ms() - begun
 
 
-def print_share(job: Job, settings: Mapping[str, object]) -> None:
+def print_share(job: Job) -> None:
     """The same, of what a group gives to this member; then commit, and leave the group."""
     begun = monotonic_ms()
     place = Place(job)
-    consumer = Consumer({**SETTINGS, **settings}, listener=place)
+    consumer = Consumer(job.settings, listener=place)
     try:
         place.consumer = consumer
         names = job.partitions(consumer)
-        printer = Printer(consumer, job, {} if job.follow else consumer.end_offsets(*names))
-        consumer.subscribe([job.topic])
+        printer = Printer(consumer, job, names, job.stops(consumer, names))
+        consumer.subscribe(list(job.topics))
         try:
             while job.count != job.limit and not (place.settled(consumer) and printer.at_ends()):
                 printer.turn()
@@ -151,15 +167,19 @@ def print_share(job: Job, settings: Mapping[str, object]) -> None:
 class Printer:
     """Prints batches, and knows how far it is."""
 
-    def __init__(self, consumer: Consumer, job: Job, ends: Offsets) -> None:
+    def __init__(
+        self, consumer: Consumer, job: Job, names: Sequence[TopicPartition], ends: Offsets
+    ) -> None:
         """`ends`: where to stop; nowhere when it is empty."""
         self._consumer = consumer
         self._job = job
+        self._names = names
         self._ends = ends
         self._printed: Offsets = {}
 
     def at_ends(self) -> bool:
         """Whether all that is assigned was printed up to its end."""
+        self._ends = self._ends or self._job.stops(self._consumer, self._names)
         if not self._ends:
             return False
         with suppress(ValueError):  # a partition went just now
@@ -203,7 +223,7 @@ class Printer:
         else:
             stop = batch.offsets[count - 1] + 1 if count else batch.offsets[0]
             if end is not None and self._job.count + count != self._job.limit:
-                stop = end
+                stop = max(stop, end)  # a group that is past the end is not set back
             self._printed[name] = stop
             self._consumer.seek(name, stop)
         if end is not None and self._printed[name] >= end:
@@ -242,7 +262,7 @@ class Place(RebalanceListener):
         committed = consumer.committed(*partitions) if partitions else {}
         new = [name for name in partitions if name not in committed]
         if new:
-            starts, _ = self._job.range(consumer, new)
+            starts = self._job.starts(consumer, new)
             for name in new:
                 with suppress(ValueError):  # it went just now
                     consumer.seek(name, starts[name])

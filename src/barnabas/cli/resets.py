@@ -1,14 +1,16 @@
-"""`groups reset-offsets`: where a group is to go on, in words, from a file, or by a step. Pure."""
+"""`groups reset-offsets`: where a group is to go on, in words, from a file, or by a step."""
 
 from __future__ import annotations
 
-import csv
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.positions import Anchor, Start, clamp, parse_start
+from barnabas.cli.positions import Anchor, Start, beyond_the_end, clamp, option_position
+from barnabas.cli.properties_file import read_text
 from barnabas.client.fetching.core import TopicPartition
+from barnabas.serialization.csv_ import Row, RowReader, title_rows
+from barnabas.serialization.text import TextError
 
 _LINES: Final = "Give lines of topic,partition,offset."
 
@@ -38,11 +40,8 @@ class Reset(NamedTuple):
 
     def times(self, wanted: Iterable[TopicPartition], now_ms: int) -> dict[TopicPartition, int]:
         """For a place in time: the timestamps to look up."""
-        if self.start is None or self.start.anchor not in (Anchor.TIME, Anchor.AGO):
-            return {}
-        number = self.start.number
-        at = number if self.start.anchor is Anchor.TIME else max(0, now_ms - number)
-        return dict.fromkeys(wanted, at)
+        at = None if self.start is None else self.start.time_ms(now_ms)
+        return {} if at is None else dict.fromkeys(wanted, at)
 
 
 def parse_reset(
@@ -53,36 +52,47 @@ def parse_reset(
         raise Failure("Where to? Give one of --to, --shift and --file.", Exit.USAGE)
     if to is None:
         return Reset(None, shift, offsets)
-    try:
-        return Reset(parse_start(to))
-    except ValueError as error:
-        raise Failure(f"--to: {error}.", Exit.USAGE) from None
+    return Reset(option_position("--to", to))
 
 
 def read_file(path: str) -> dict[TopicPartition, int]:
-    """Offsets from lines of `topic,partition,offset`, as kafka-consumer-groups.sh exports them.
+    """Offsets from rows of `topic,partition,offset`, as kafka-consumer-groups.sh exports them.
 
-    Raises `Failure`, with the number of a line that is none.
+    With a header, the columns may be in any order and among others. Raises `Failure`.
     """
-    try:
-        with open(path, newline="", encoding="utf-8-sig") as file:  # spreadsheets put a mark first
-            rows = list(csv.reader(file))
-    except (UnicodeDecodeError, csv.Error):
-        raise Failure(f"{path} is no table in UTF-8.", Exit.USAGE, _LINES) from None
     found: dict[TopicPartition, int] = {}
-    for number, row in enumerate(rows, 1):
-        if not row:
-            continue
-        try:
-            topic, partition, offset = (cell.strip().strip('"') for cell in row)
-            found[(topic, int(partition))] = int(offset)
-        except ValueError:
-            raise Failure(
-                f"{path}, line {number}: expected topic,partition,offset.", Exit.USAGE
-            ) from None
+    try:
+        rows = RowReader().feed(read_text(path), final=True)
+        columns, rows = _columns(rows)
+        for line, cells in rows:
+            cells = [cell.strip().strip('"') for cell in cells]
+            if max(columns or (2,)) >= len(cells) or (columns is None and any(cells[3:])):
+                raise TextError(
+                    f"line {line}: expected topic,partition,offset, not {len(cells)} cells"
+                )
+            topic, partition, offset = (cells[at] for at in columns or range(3))
+            for name, text in (("partition", partition), ("offset", offset)):
+                if not text.isdecimal() or len(text) > 19:
+                    raise TextError(f"line {line}: the {name} {text!r} is not a plain whole number")
+            if found.setdefault((topic, int(partition)), int(offset)) != int(offset):
+                raise TextError(f"line {line}: a second offset for {topic}-{partition}")
+    except TextError as error:
+        raise Failure(f"{path}, {error}.", Exit.USAGE, _LINES) from None
     if not found:
         raise Failure(f"{path} names no partition.", Exit.USAGE, _LINES)
     return found
+
+
+def _columns(rows: list[Row]) -> tuple[list[int] | None, list[Row]]:
+    """Where a header has topic, partition and offset (None without a header), and the data."""
+    for at, (_, cells) in enumerate(rows):
+        names = [cell.strip().strip('"').lower().replace(" ", "_") for cell in cells]
+        offset = [name for name in ("new_offset", "offset", "current-offset") if name in names]
+        if offset and {"topic", "partition"} <= set(names):
+            return [names.index(name) for name in ("topic", "partition", offset[0])], rows[at + 1 :]
+        if any(name.isdecimal() for name in names[1:]):
+            break
+    return None, rows[title_rows(rows) :]
 
 
 def parse_scope(text: str) -> Scope:
@@ -117,14 +127,17 @@ def targets(
     ends: Mapping[TopicPartition, int],
     found: Mapping[TopicPartition, int],
 ) -> list[Change]:
-    """The new offset of each partition, between its start and its end.
+    """The new offset of each partition. Raises `Failure` for one beyond the end.
 
-    `found`: for a place in time, the offset of the first record at or after it, -1 for none.
+    `found`: for a place in time, the offset of the first record at or after it, -1 for none; for
+    the last N records, the first of them.
     """
     changes = []
     for name, start in starts.items():
         end = ends[name]
         wanted = _wanted(reset, name, committed.get(name), start, end, found)
+        if wanted > end:
+            raise beyond_the_end(name, wanted, end)
         changes.append(Change(*name, committed.get(name), clamp(wanted, start, end)))
     return changes
 
@@ -150,7 +163,7 @@ def _wanted(
         case Anchor.OFFSET:
             return reset.start.number
         case Anchor.LAST:
-            return end - reset.start.number
+            return found[name]
         case Anchor.TIME | Anchor.AGO:
             at = found[name]
             return end if at < 0 else at

@@ -14,6 +14,8 @@ from collections.abc import AsyncIterator
 from barnabas.ports import Clock
 
 CHUNK_BYTES = 256 * 1024
+FIRST_BYTES = 1024 * 1024
+FIRST_MS = 250
 
 
 def size(fd: int) -> int | None:
@@ -24,16 +26,32 @@ def size(fd: int) -> int | None:
     return max(status.st_size - os.lseek(fd, 0, os.SEEK_CUR), 0)
 
 
-async def chunks(fd: int, clock: Clock) -> AsyncIterator[bytes]:
-    """Bytes as they come, until the end of the input."""
+async def chunks(fd: int, clock: Clock) -> AsyncIterator[tuple[bytes, bool]]:
+    """Bytes as they come, and whether they are the last.
+
+    The first chunk is what arrives within `FIRST_MS`, up to `FIRST_BYTES`: a small file behind a
+    pipe comes whole, and can be checked before anything is sent.
+    """
     watched = not stat.S_ISREG(os.fstat(fd).st_mode)
+    first: bytearray | None = bytearray()
+    deadline = 0
     while True:
-        if watched and not await _readable(fd):
-            watched = False
+        try:
+            async with asyncio.timeout((deadline - clock.monotonic_ms()) / 1000 if first else None):
+                watched = watched and await _readable(fd)
+        except TimeoutError:
+            yield bytes(first or b""), False
+            first = None
+            continue
         data = os.read(fd, CHUNK_BYTES)
+        if first is not None and data and len(first) <= FIRST_BYTES:
+            deadline = deadline or clock.monotonic_ms() + FIRST_MS
+            first += data
+            continue
+        yield bytes(first or b"") + data, not data
         if not data:
             return
-        yield data
+        first = None
         await clock.sleep(0)  # a regular file would not let anyone else run
 
 

@@ -53,7 +53,7 @@ def test_a_piece_that_never_ends_is_refused(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("barnabas.cli.formats.MAX_PIECE_BYTES", 10)
     splitter = Splitter(b"\n")
     splitter.feed(b"first\n")
-    with pytest.raises(BadInput, match="record 2: longer"):
+    with pytest.raises(BadInput, match="line 2: longer"):
         splitter.feed(b"x" * 11)
 
 
@@ -77,7 +77,7 @@ def test_raw_lines_with_keys_and_nulls() -> None:
 
 def test_a_line_without_separator_is_named() -> None:
     read = RawReader(b"\t", None, ())
-    with pytest.raises(BadInput, match="record 2: no key separator"):
+    with pytest.raises(BadInput, match="line 2: no key separator"):
         list(read([b"k\tv", b"x"]))
 
 
@@ -122,7 +122,7 @@ def test_json_headers_may_be_an_object() -> None:
     ],
 )
 def test_wrong_json_is_named_with_its_line(line: str, complaint: str) -> None:
-    with pytest.raises(BadInput, match=f"record 2: .*{complaint}"):
+    with pytest.raises(BadInput, match=f"line 2: .*{complaint}"):
         list(JsonReader(())([b"{}", line.encode()]))
 
 

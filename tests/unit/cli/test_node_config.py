@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from barnabas.cli.node_config import StartOptions, node_properties
+from barnabas.cli.properties_file import load_properties
 from barnabas.config.broker import BrokerConfig
 
 FILE = {
@@ -101,3 +102,26 @@ def test_metrics_are_offered_where_clients_are() -> None:
     assert listener(host="0.0.0.0") == ("", 9404)
     assert listener(host="::1") == ("::1", 9404)
     assert BrokerConfig.from_properties(FILE).metrics_listener is None
+
+
+def test_the_advertised_address_moves_with_the_listener():
+    def advertised(given, **asked):
+        file = FILE | {"advertised.listeners": given}
+        return node_properties(file, options(**asked), "/d")["advertised.listeners"]
+
+    assert advertised("INSIDE://box:9092", port=5) == "INSIDE://box:5"
+    assert advertised("INSIDE://localhost:9092", host="10.0.0.1") == "INSIDE://10.0.0.1:9092"
+    assert advertised("INSIDE://proxy:443", port=5) == "INSIDE://proxy:443"
+
+
+def test_a_file_with_a_few_settings_gets_the_defaults():
+    file = {"num.partitions": "3", "listeners": "PLAINTEXT://:7000", "log.dir": "/x"}
+    made = BrokerConfig.from_properties(node_properties(file, options(), "/d"))
+    assert [e.port for e in made.listeners] == [7000, 7001]
+    assert made.log_dirs == ("/x",)
+
+
+def test_properties_files_as_people_save_them(tmp_path):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "latin-1"):
+        (tmp_path / "p").write_bytes("log.dirs=données\r\n\r\na=1".encode(encoding))
+        assert load_properties(str(tmp_path / "p")) == {"log.dirs": "données", "a": "1"}

@@ -33,7 +33,7 @@ def new_offset(
 
 @pytest.mark.parametrize(
     ("to", "expected"),
-    [("beginning", 2), ("end", 10), ("7", 7), ("99", 10), ("0", 2), ("-3", 7), ("-99", 2)],
+    [("beginning", 2), ("end", 10), ("7", 7), ("10", 10), ("0", 2)],
 )
 def test_places(to: str, expected: int) -> None:
     reset = parse_reset(to, None, None)
@@ -55,9 +55,30 @@ def test_a_span_longer_than_time_itself_begins_with_it() -> None:
     assert parse_reset("-9w", None, None).times([NAME], 1_000) == {NAME: 0}
 
 
-@pytest.mark.parametrize(("shift", "expected"), [(2, 6), (-9, 2), (99, 10), (0, 4)])
+@pytest.mark.parametrize(("shift", "expected"), [(2, 6), (-9, 2), (6, 10), (0, 4)])
 def test_steps(shift: int, expected: int) -> None:
     assert new_offset(parse_reset(None, shift, None)) == expected
+
+
+@pytest.mark.parametrize("way", [("11", None, None), (None, 7, None), (None, None, {NAME: 11})])
+def test_an_offset_beyond_the_end_is_refused(way):
+    with pytest.raises(Failure, match="t-0 ends at offset 10, so 11 is beyond"):
+        new_offset(parse_reset(*way))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "topic,partition,offset\r\nt,0,1\r\n,,\r\n",
+        "t;0;1",
+        "Saved\n\nOffset\tTopic\tPartition\n1\tt\t0\n",
+    ],
+)
+def test_files_as_people_save_them(tmp_path, text, encoding):
+    file = tmp_path / "offsets.csv"
+    file.write_bytes(text.encode(encoding))
+    assert read_file(str(file)) == {NAME: 1}
 
 
 def test_a_step_from_nothing_begins_at_the_start() -> None:

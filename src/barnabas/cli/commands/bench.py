@@ -5,14 +5,13 @@ from __future__ import annotations
 import click
 
 from barnabas.cli.bench import Production, Result, consume, round_trips
+from barnabas.cli.client_settings import producer_configs
+from barnabas.cli.commands.produce import producer_options
 from barnabas.cli.exits import Failure
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, table
 from barnabas.cli.session import with_cluster
-from barnabas.client.config import ProducerConfig
-from barnabas.records.compression import Codec
 
-_ACKS = {"all": -1, "1": 1, "0": 0}
 _RECORD_MAX = 64 * 1024 * 1024
 
 
@@ -45,16 +44,7 @@ _size = click.option(
 @click.option("--records", type=click.IntRange(1), default=100_000, show_default=True)
 @_size
 @click.option("--rate", type=click.IntRange(0), default=0, help="Records a second. 0: unbounded.")
-@click.option("--acks", type=click.Choice(list(_ACKS)), default="all", show_default=True)
-@click.option(
-    "-z",
-    "--compression",
-    type=click.Choice([codec.name.lower() for codec in Codec]),
-    default="none",
-    show_default=True,
-)
-@click.option("--batch-size", type=click.IntRange(1), default=262_144, show_default=True)
-@click.option("--linger-ms", type=click.IntRange(0), default=5, show_default=True)
+@producer_options
 @bootstrap_option
 @output_option
 def produce(
@@ -62,24 +52,19 @@ def produce(
     records: int,
     size: int,
     rate: int,
-    acks: str,
-    compression: str,
-    batch_size: int,
-    linger_ms: int,
+    acks: str | None,
+    compression: str | None,
+    batch_size: int | None,
+    linger_ms: int | None,
     bootstrap: str,
     output: str,
 ) -> None:
     """Send random records to TOPIC; print throughput and latencies of acknowledgement."""
-    config = ProducerConfig(
-        acks=_ACKS[acks],
-        enable_idempotence=_ACKS[acks] == -1,
-        batch_size=batch_size,
-        linger_ms=linger_ms,
-        compression=Codec[compression.upper()],
-        max_request_size=max(4 * 1024 * 1024, batch_size, 2 * size),
+    client, config = producer_configs(
+        bootstrap, acks, compression, batch_size, linger_ms, record_bytes=size
     )
     job = Production(topic, records, size, rate, config)
-    result = with_cluster(bootstrap, job.run)
+    result = with_cluster(bootstrap, job.run, config=client)
     _print(result, output)
     if result.failed:
         raise Failure(f"{result.failed} records were not delivered.")

@@ -10,6 +10,7 @@ from typing import TypeVar
 import click
 
 from barnabas.cli.dead_letters import NAMES, Letter, Shelf, parse_filter
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.formats import as_text
 from barnabas.cli.options import bootstrap_option, examples, output_option
@@ -202,12 +203,14 @@ def _show(letter: Letter) -> None:
         "value": as_text(record.value),
     }
     for name, value in told.items():
-        click.echo(f"{name:<10} {'-' if value in (None, '') else value}")
+        click.echo(f"{name:<10} {'-' if value in (None, '') else printable(value)}")
     for name, content in record.headers:
         if not name.endswith("exception.stacktrace"):
-            click.echo(f"header     {name}: {as_text(content)}")
+            click.echo(printable(f"header     {name}: {as_text(content)}"))
     if reason.stacktrace:
-        click.echo("\n" + reason.stacktrace.rstrip())
+        click.echo("")
+        for line in reason.stacktrace.rstrip().split("\n"):
+            click.echo("  " + printable(line, "\t"))
 
 
 @command.command(

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 
 import click
 
+from barnabas.cli.client_settings import client_settings
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.explain import says
+from barnabas.cli.last_records import last_records
 from barnabas.cli.options import bootstrap_option, examples, filled, output_option
 from barnabas.cli.output import counted, emit, note, table
+from barnabas.cli.positions import Anchor, in_the_future
 from barnabas.cli.resets import (
     Change,
     Reset,
@@ -27,6 +32,9 @@ from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
+
+_COMMIT_OFFSETS = ("consumer", "streams", "")
+"""The protocol types of groups that have offsets; "" has never had a member."""
 
 
 @click.group("groups")
@@ -79,7 +87,7 @@ def describe(group: str, bootstrap: str, output: str) -> None:
         emit(facts, output)
         return
     for name, value in facts.items():
-        click.echo(f"{name:<12} {value}")
+        click.echo(f"{name:<12} {printable(value)}")
 
 
 async def _describe(admin: Admin, group: str) -> GroupDescription:
@@ -159,45 +167,87 @@ def _spans(partitions: Iterable[TopicPartition]) -> str:
     return "; ".join(f"{topic} {','.join(numbers)}" for topic, numbers in topics.items())
 
 
+_LagRow = tuple[str, int, int | None, int, int | None, str | None]
+
+
 @command.command(
-    "lag", epilog=examples("barnabas groups lag billing", "barnabas groups lag g -o json")
+    "lag",
+    epilog=examples(
+        "barnabas groups lag", "barnabas groups lag billing", "barnabas groups lag g -o json"
+    ),
+)
+@click.argument("groups", nargs=-1, type=filled, metavar="[GROUP]...")
+@click.option("--all", "--all-groups", "everything", is_flag=True, help="As without GROUP.")
+@bootstrap_option
+@output_option
+def lag(groups: tuple[str, ...], everything: bool, bootstrap: str, output: str) -> None:
+    """Show how far groups have come in each partition, and what is left. Default: all groups."""
+    if groups and everything:
+        raise Failure("Give groups or --all, not both.", Exit.USAGE)
+
+    async def look(admin: Admin) -> list[tuple[str, _LagRow]]:
+        names = list(dict.fromkeys(groups))
+        if not groups:
+            listed = (await admin.list_groups()).values()
+            names = sorted(g.group_id for g in listed if g.protocol_type in _COMMIT_OFFSETS)
+        rows = []
+        for group in names:
+            try:
+                rows += [(group, row) for row in await _lag(admin, group)]
+            except AdminError as error:
+                if groups or not says(error, ErrorCode.GROUP_ID_NOT_FOUND):  # else just deleted
+                    raise
+        return rows
+
+    found = with_admin(bootstrap, look)
+    skipped = 1 if len(groups) == 1 else 0  # one group needs no column
+    keys = ["group", "topic", "partition", "offset", "end", "lag", "member"][skipped:]
+    rows = [(group, *row)[skipped:] for group, row in found]
+    if output != "table":
+        emit([dict(zip(keys, row, strict=True)) for row in rows], output)
+        return
+    table([key.upper() for key in keys], rows, right=["PARTITION", "OFFSET", "END", "LAG"])
+    note(_behind([row[4] for _, row in found]) if found or groups else "No group has offsets.")
+
+
+async def _lag(admin: Admin, group: str) -> list[_LagRow]:
+    committed = await _committed(admin, group)
+    try:
+        members = (await _describe(admin, group)).members
+    except AdminError as error:
+        if not says(error, ErrorCode.GROUP_ID_NOT_FOUND) or not committed:
+            raise
+        members = ()
+    owners = {name: member.member_id for member in members for name in member.partitions}
+    ends = await admin.list_offsets(dict.fromkeys({*committed, *owners}, OffsetSpec.LATEST))
+    rows: list[_LagRow] = []
+    for name, end in sorted(ends.items()):
+        offset = committed.get(name)
+        left = None if offset is None else max(0, end.offset - offset)
+        rows.append((*name, offset, end.offset, left, owners.get(name)))
+    return rows
+
+
+@command.command(
+    "export-offsets",
+    epilog=examples(
+        "barnabas groups export-offsets billing > offsets.csv",
+        "barnabas groups reset-offsets billing --file offsets.csv --execute",
+    ),
 )
 @click.argument("group", type=filled)
 @bootstrap_option
-@output_option
-def lag(group: str, bootstrap: str, output: str) -> None:
-    """Show how far a group has come in each partition, and what is left to read."""
+def export_offsets(group: str, bootstrap: str) -> None:
+    """Print a group's offsets as topic,partition,offset, which reset-offsets --file reads."""
+    committed = with_admin(bootstrap, lambda admin: _committed(admin, group))
+    if not committed:
+        raise Failure(f"The group {group!r} has committed nothing.", Exit.NOT_FOUND)
+    _export(committed)
 
-    async def look(
-        admin: Admin,
-    ) -> tuple[GroupDescription | None, dict[TopicPartition, int], dict[TopicPartition, int]]:
-        committed = await _committed(admin, group)
-        try:
-            found = await _describe(admin, group)
-        except AdminError as error:
-            if not says(error, ErrorCode.GROUP_ID_NOT_FOUND) or not committed:
-                raise
-            found = None
-        owned = [] if found is None else [p for m in found.members for p in m.partitions]
-        wanted = sorted({*committed, *owned})
-        ends = await admin.list_offsets(dict.fromkeys(wanted, OffsetSpec.LATEST))
-        return found, committed, {name: at.offset for name, at in ends.items()}
 
-    found, committed, ends = with_admin(bootstrap, look)
-    owners = {p: m for m in (found.members if found else ()) for p in m.partitions}
-    rows = []
-    for name, end in ends.items():
-        offset = committed.get(name)
-        owner = owners.get(name)
-        left = None if offset is None else max(0, end - offset)
-        rows.append((*name, offset, end, left, None if owner is None else owner.member_id))
-    if output != "table":
-        keys = ("topic", "partition", "offset", "end", "lag", "member")
-        emit([dict(zip(keys, row, strict=True)) for row in rows], output)
-        return
-    columns = ["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "MEMBER"]
-    table(columns, rows, right=columns[1:5])
-    note(_behind([row[4] for row in rows]))
+def _export(offsets: dict[TopicPartition, int]) -> None:
+    for (topic, partition), offset in offsets.items():
+        click.echo(f"{printable(topic)},{partition},{offset}")
 
 
 def _behind(lags: list[int | None]) -> str:
@@ -238,6 +288,7 @@ def _behind(lags: list[int | None]) -> str:
     help="Only these. Default: all that the group has committed, or the file names. Repeatable.",
 )
 @click.option("--execute", is_flag=True, help="Do it. Without it the changes are only shown.")
+@click.option("--export", is_flag=True, help="Print the new offsets as CSV for --file.")
 @bootstrap_option
 @output_option
 def reset_offsets(
@@ -247,18 +298,22 @@ def reset_offsets(
     file: str | None,
     topics: tuple[str, ...],
     execute: bool,
+    export: bool,
     bootstrap: str,
     output: str,
 ) -> None:
     """Set where a group goes on. Its members have to be stopped.
 
-    Without --execute nothing happens but a table of what would change.
+    Without --execute nothing happens but a table of what would change. An offset beyond the end of
+    a partition is refused.
     """
     reset = parse_reset(to, shift, None if file is None else read_file(file))
     changes = with_cluster(
-        bootstrap, lambda cluster: _reset(cluster, group, reset, topics, execute)
+        bootstrap, lambda cluster: _reset(cluster, bootstrap, group, reset, topics, execute)
     )
-    if output != "table":
+    if export:
+        _export({(change.topic, change.partition): change.new_offset for change in changes})
+    elif output != "table":
         emit([change._asdict() for change in changes], output)
     else:
         columns = ["TOPIC", "PARTITION", "OFFSET", "NEW OFFSET"]
@@ -269,7 +324,12 @@ def reset_offsets(
 
 
 async def _reset(
-    cluster: Cluster, group: str, reset: Reset, topics: tuple[str, ...], execute: bool
+    cluster: Cluster,
+    bootstrap: str,
+    group: str,
+    reset: Reset,
+    topics: tuple[str, ...],
+    execute: bool,
 ) -> list[Change]:
     admin = Admin.over(cluster)
     committed = await _committed(admin, group)
@@ -284,13 +344,20 @@ async def _reset(
     ends = await admin.list_offsets(dict.fromkeys(wanted, OffsetSpec.LATEST))
     now_ms = cluster.ports.clock.wall_ms()
     times = reset.times(wanted, now_ms)
-    found = await admin.list_offsets(times) if times else {}
+    at_times = await admin.list_offsets(times) if times else {}
+    found = {name: at.offset for name, at in at_times.items()}
+    if max(times.values(), default=0) > now_ms and max(found.values(), default=-1) < 0:
+        raise in_the_future()
+    if reset.start is not None and reset.start.anchor is Anchor.LAST:
+        settings = client_settings(bootstrap, "consumer")
+        last = {name: at.offset for name, at in ends.items()}
+        found = await asyncio.to_thread(last_records, settings, wanted, reset.start.number, last)
     changes = targets(
         reset,
         committed,
         {name: at.offset for name, at in starts.items()},
         {name: at.offset for name, at in ends.items()},
-        {name: at.offset for name, at in found.items()},
+        found,
     )
     if execute:
         offsets = {(c.topic, c.partition): c.new_offset for c in changes}

@@ -14,6 +14,7 @@ from barnabas.cli.commands.log_dirs import dirs
 from barnabas.cli.commands.log_info import info
 from barnabas.cli.dump.files import UnknownFile, dump_file
 from barnabas.cli.dump.items import Damage, Item
+from barnabas.cli.escaping import printable, printable_json
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import examples
 from barnabas.cli.output import note
@@ -114,7 +115,8 @@ def _print(path: str, records: bool | None, output: str) -> bool:
         click.echo(click.style(path, bold=True))
     try:
         for item in items:
-            click.echo(_line(path, item, output))
+            line = _line(path, item, output)
+            click.echo(printable(line, "\n") if output == "table" else printable_json(line))
     except Damage as damage:
         note(f"{path}: {damage}")
         return False

@@ -7,7 +7,7 @@ import os
 import click
 
 from barnabas.cli.exits import Exit
-from barnabas.cli.node_config import DEFAULT_DATA
+from barnabas.cli.node_config import DEFAULT_DATA, StartOptions, node_properties
 from barnabas.cli.options import examples, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.properties_file import load_properties
@@ -31,7 +31,13 @@ def info(config: str | None, data: str | None, output: str) -> int:
     """Show how the log directories of a node are formatted; exit code 1 when something is wrong."""
     node_id = None
     if config is not None and data is None:
-        node = BrokerConfig.from_properties(load_properties(config))
+        node = BrokerConfig.from_properties(
+            node_properties(
+                load_properties(config),
+                StartOptions(None, None, None, None, None, {}),
+                os.path.abspath(DEFAULT_DATA),
+            )
+        )
         node_id = node.node_id
         paths = sorted({*node.log_dirs, node.metadata_log_dir})
     else:

@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
 import click
 
-from barnabas.cli import stdin
+from barnabas.cli.client_settings import producer_configs
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.formats import BadInput, JsonReader, NewRecord, RawReader, Splitter, unescape
+from barnabas.cli.formats import FieldReader, JsonReader, RawReader, unescape
+from barnabas.cli.inputs import CsvInput, ExactInput, Input, LineInput, Reader
 from barnabas.cli.options import bootstrap_option, examples, parse_pairs
 from barnabas.cli.output import counted, note
-from barnabas.cli.progress import ProgressBar
+from barnabas.cli.sending import Job, Tally
 from barnabas.cli.session import with_cluster
-from barnabas.client.cluster import Cluster
-from barnabas.client.config import ProducerConfig
-from barnabas.client.producer.batches import Batch
-from barnabas.client.producer.sender import Sender
-from barnabas.ports import Clock
 from barnabas.records.compression import Codec
 from barnabas.records.record import Headers
-
-_ACKS = {"all": -1, "1": 1, "0": 0}
-Reader = Callable[[Iterable[bytes]], Iterator[NewRecord]]
+from barnabas.serialization.text import Transcoder
 
 
 class Escaped(click.ParamType[bytes]):
@@ -42,29 +38,90 @@ class Escaped(click.ParamType[bytes]):
             self.fail(str(error), param, ctx)
 
 
-@dataclass(slots=True)
-class Tally:
-    """What became of the records."""
+@dataclass(frozen=True)
+class InputOptions:
+    """The options that say how stdin is read."""
 
-    delivered: int = 0
-    failed: int = 0
-    error: Exception | None = None
-    took_ms: int = 0
-    last_offsets: dict[int, int] = field(default_factory=dict)
+    form: str
+    key_separator: bytes | None
+    key: str | None
+    key_field: str | None
+    null: bytes | None
+    delimiter: bytes | None
+    whole: bool
+    separator: bytes | None
+    columns: str | None
+    encoding: str | None
 
-    def count(self, batch: Batch) -> None:
-        """Take in the fate of a batch, part by part if it was cut on the way."""
-        for part, _, count in batch.pieces(0, batch.count):
-            if part.error is not None:
-                self.failed += count
-                self.error = self.error or part.error
-                continue
-            self.delivered += count
-            if part.base_offset >= 0:
-                last = part.base_offset + count - 1
-                self.last_offsets[part.partition] = max(
-                    last, self.last_offsets.get(part.partition, -1)
-                )
+    def check(self) -> None:
+        """Raises `Failure` for options that contradict each other."""
+        exact = self.whole or self.delimiter is not None
+        keys = [each for each in (self.key, self.key_separator, self.key_field) if each is not None]
+        raw_only = self.key_separator is not None or self.whole
+        csv_only = self.separator is not None or self.columns is not None
+        for wrong, text in (
+            (self.delimiter == b"", "The delimiter is empty. For one value in all, use --whole."),
+            (self.key_separator == b"", "The key separator is empty. Use, for example, -k '\\t'."),
+            (len(keys) > 1, "Use only one of --key, --key-separator and --key-field."),
+            (self.form != "raw" and raw_only, "--key-separator and --whole need --format raw."),
+            (
+                self.form == "json" and (self.key is not None or self.null is not None),
+                "--key and --null need --format raw or csv.",
+            ),
+            (self.form == "csv" and exact, "--delimiter ends raw records; CSV has --separator."),
+            (self.form != "csv" and csv_only, "--separator and --columns need --format csv."),
+            (
+                self.separator is not None and self.separator not in _SEPARATORS,
+                "--separator takes one ASCII character other than a quote or a line break.",
+            ),
+            (
+                exact and self.encoding is not None,
+                "--whole and --delimiter send bytes as they are; leave out --encoding.",
+            ),
+        ):
+            if wrong:
+                raise Failure(text, Exit.USAGE)
+        try:
+            Transcoder(self.encoding)
+        except (LookupError, ValueError):
+            raise Failure(f"--encoding: {self.encoding!r} is unknown.", Exit.USAGE) from None
+
+    def new_input(self, headers: Headers, max_bytes: int) -> Input:
+        """A parser for one pass over stdin."""
+        if self.form == "csv":
+            return CsvInput(
+                headers,
+                encoding=self.encoding,
+                separator=None if self.separator is None else self.separator.decode(),
+                columns=self.columns.split(",") if self.columns else None,
+                key_field=self.key_field,
+                null=None if self.null is None else self.null.decode(errors="replace"),
+            )
+        exact = self.whole or self.delimiter is not None
+        reader: Reader = RawReader(self.key_separator, self.null, headers, skip_blank=not exact)
+        if self.key_field is not None:
+            reader = FieldReader(self.key_field, headers)
+        elif self.form == "json":
+            reader, max_bytes = JsonReader(headers), 6 * max_bytes  # \u0000 is one byte
+        if exact:
+            return ExactInput(reader, None if self.whole else self.delimiter, max_bytes)
+        return LineInput(reader, self.encoding, max_bytes)
+
+
+_SEPARATORS = {bytes([code]) for code in range(1, 128)} - {b'"', b"\r", b"\n"}
+
+
+def producer_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Options that are short for producer settings; `producer_configs` takes their values."""
+    codecs = click.Choice([codec.name.lower() for codec in Codec])
+    for option in (
+        click.option("--linger-ms", type=click.IntRange(0), help="Default: 5."),
+        click.option("--batch-size", type=click.IntRange(1), help="Bytes. Default: 262144."),
+        click.option("-z", "--compression", type=codecs, help="Default: none."),
+        click.option("--acks", type=click.Choice(["all", "1", "0"]), help="Default: all."),
+    ):
+        command = option(command)
+    return command
 
 
 @click.command(
@@ -74,6 +131,9 @@ class Tally:
         "barnabas produce access < access.log",
         "barnabas produce users --key-separator '\\t' < users.tsv",
         'echo \'{"key":"k","value":{"n":1},"headers":{"trace":"7"}}\' | barnabas produce t -f json',
+        "barnabas produce users --format csv --key-field id < users.csv",
+        "barnabas produce orders --key-field customer < orders.jsonl",
+        "barnabas consume orders -f json | barnabas produce copy -f json",
         "barnabas produce images --whole --key cat < cat.jpg",
         "barnabas produce events -f json --compression zstd --report < events.jsonl",
     ),
@@ -83,85 +143,74 @@ class Tally:
     "-f",
     "--format",
     "form",
-    type=click.Choice(["raw", "json"]),
+    type=click.Choice(["raw", "json", "csv"]),
     default="raw",
     show_default=True,
     help="raw: a value per line. json: an object per line with key, value, headers, timestamp, "
-    'partition; bytes as {"base64": "..."}.',
+    'partition; bytes as {"base64": "..."}. csv: each row becomes a JSON object.',
 )
 @click.option("-k", "--key-separator", type=Escaped(), metavar="TEXT", help="raw: KEY TEXT VALUE.")
-@click.option("--key", help="raw: the key of every record.")
-@click.option("--null", type=Escaped(), metavar="TEXT", help="raw: TEXT stands for null.")
+@click.option("--key", help="raw, csv: the key of every record.")
+@click.option(
+    "--key-field",
+    metavar="NAME",
+    help="Take the key from this CSV column, or from this field of plain JSON Lines (a.b if nested).",
+)
+@click.option("--null", type=Escaped(), metavar="TEXT", help="raw, csv: TEXT stands for null.")
 @click.option(
     "-d",
     "--delimiter",
     type=Escaped(),
-    default="\\n",
     metavar="TEXT",
-    help="raw: what ends a record. Default: \\n. \\0 suits `find -print0`.",
+    help="raw: what ends a record; the bytes are then sent exactly. Default: lines of text, "
+    "without empty ones. \\0 suits `find -print0`.",
 )
 @click.option("--whole", is_flag=True, help="raw: all of stdin is one value.")
+@click.option("--separator", type=Escaped(), help="csv: between cells. Default: detected.")
+@click.option("--columns", metavar="A,B,...", help="csv: names for a table without a header.")
+@click.option("--encoding", help="Of the text, such as cp1252. Default: UTF-8 or UTF-16.")
 @click.option("-H", "--header", "headers", multiple=True, metavar="KEY=VALUE", help="Repeatable.")
 @click.option("-p", "--partition", type=click.IntRange(0), help="Send everything there.")
-@click.option("--acks", type=click.Choice(list(_ACKS)), default="all", show_default=True)
-@click.option(
-    "-z",
-    "--compression",
-    type=click.Choice([codec.name.lower() for codec in Codec]),
-    default="none",
-    show_default=True,
-)
+@click.option("--ignore-partition", is_flag=True, help='json: place by key, not by "partition".')
+@producer_options
 @click.option("--level", type=int, help="Compression level; the range depends on the codec.")
-@click.option("--batch-size", type=click.IntRange(1), default=262_144, show_default=True)
-@click.option("--linger-ms", type=click.IntRange(0), default=5, show_default=True)
 @click.option("--report", is_flag=True, help="Print the last offset of each partition at the end.")
 @bootstrap_option
 def command(
     topic: str,
-    form: str,
-    key_separator: bytes | None,
-    key: str | None,
-    null: bytes | None,
-    delimiter: bytes,
-    whole: bool,
     headers: tuple[str, ...],
     partition: int | None,
-    acks: str,
-    compression: str,
+    ignore_partition: bool,
+    acks: str | None,
+    compression: str | None,
     level: int | None,
-    batch_size: int,
-    linger_ms: int,
+    batch_size: int | None,
+    linger_ms: int | None,
     report: bool,
     bootstrap: str,
+    **reading: Any,
 ) -> None:
-    """Send records from stdin to TOPIC: lines as they are, or JSON.
+    """Send records from stdin to TOPIC: lines, JSON or CSV.
 
-    Records with a key go to the partition that every Kafka client would choose. A summary is
-    printed to stderr. Exit code 0 means that everything was acknowledged.
+    Records with a key go to the partition that every Kafka client would choose. A file is checked
+    before anything is sent. Exit code 0 means that everything was acknowledged.
     """
-    raw_only = key_separator is not None or key is not None or null is not None or whole
-    if form == "json" and raw_only:
-        raise Failure("--key, --key-separator, --null and --whole need --format raw.", Exit.USAGE)
-    if not delimiter:
-        raise Failure("The delimiter is empty.", Exit.USAGE, "For one value in all, use --whole.")
-    if key is not None and key_separator is not None:
-        raise Failure("Use either --key or --key-separator.", Exit.USAGE)
-    fixed: Headers = tuple((k, v.encode()) for k, v in parse_pairs(headers, "--header").items())
-    reader: Reader = JsonReader(fixed) if form == "json" else RawReader(key_separator, null, fixed)
-    config = ProducerConfig(
-        acks=_ACKS[acks],
-        enable_idempotence=_ACKS[acks] == -1,
-        batch_size=batch_size,
-        linger_ms=linger_ms,
-        compression=Codec[compression.upper()],
-        compression_level=level,
-        max_request_size=max(4 * 1024 * 1024, batch_size),
+    options = InputOptions(**reading)
+    options.check()
+    if sys.stdin is None:
+        raise Failure("Standard input is closed.", Exit.USAGE)
+    pairs = [pair for text in headers for pair in parse_pairs([text], "--header").items()]
+    fixed: Headers = tuple(
+        (os.fsencode(name).decode(errors="replace"), os.fsencode(value)) for name, value in pairs
     )
-    job = Job(topic, reader, b"\n" if form == "json" else delimiter, whole, config)
-    job.fixed_key = None if key is None else key.encode()
-    job.fixed_partition = partition
+    client, config = producer_configs(bootstrap, acks, compression, batch_size, linger_ms, level)
+    key = None if options.key is None else os.fsencode(options.key)
+    limit = config.max_request_size
+    job = Job(
+        topic, lambda: options.new_input(fixed, limit), config, key, partition, ignore_partition
+    )
     try:
-        with_cluster(bootstrap, job.run)
+        with_cluster(bootstrap, job.run, config=client)
     finally:
         _summary(job.tally, topic, report)
     if job.tally.error is not None:
@@ -178,87 +227,3 @@ def _summary(tally: Tally, topic: str, report: bool) -> None:
     if report:
         for partition, offset in sorted(tally.last_offsets.items()):
             note(f"partition {partition}: last offset {offset}")
-
-
-class Job:
-    """Sends what stdin says."""
-
-    def __init__(
-        self, topic: str, reader: Reader, delimiter: bytes, whole: bool, config: ProducerConfig
-    ) -> None:
-        self.tally = Tally()
-        self.fixed_key: bytes | None = None
-        self.fixed_partition: int | None = None
-        self._topic = topic
-        self._reader = reader
-        self._delimiter = delimiter
-        self._whole = whole
-        self._config = config
-        self._partitions = 0
-
-    async def run(self, cluster: Cluster) -> None:
-        """Read to the end, or to the first record that can't be sent."""
-        clock = cluster.ports.clock
-        begun = clock.monotonic_ms()
-        try:
-            async with Sender(cluster, self._config) as producer:
-                producer.on_batch = self.tally.count
-                self._partitions = await producer.prepare(self._topic)
-                self._check_partition(self.fixed_partition)
-                bad = await self._read(producer, clock)
-        finally:
-            self.tally.took_ms = clock.monotonic_ms() - begun
-        if bad is not None:
-            raise Failure(f"The input is wrong at {bad}.", Exit.USAGE)
-
-    async def _read(self, producer: Sender, clock: Clock) -> BadInput | None:
-        """Send what can be sent; what came before a bad record is delivered all the same."""
-        fd = sys.stdin.fileno()
-        title, typed = f"to {self._topic}", sys.stdin.isatty()
-        with ProgressBar(
-            title, stdin.size(fd), clock.monotonic_ms, as_bytes=True, hidden=typed
-        ) as bar:
-            try:
-                async for pieces in self._pieces(fd, clock, bar):
-                    await self._send(producer, self._reader(pieces))
-                    if self.tally.error is not None:
-                        break
-            except BadInput as error:
-                return error
-        return None
-
-    async def _pieces(self, fd: int, clock: Clock, bar: ProgressBar) -> AsyncIterator[list[bytes]]:
-        if self._whole:
-            parts = [part async for part in stdin.chunks(fd, clock)]
-            yield [b"".join(parts)]
-            return
-        splitter = Splitter(self._delimiter)
-        async for chunk in stdin.chunks(fd, clock):
-            bar.advance(len(chunk))
-            yield splitter.feed(chunk)
-        yield splitter.end()
-
-    async def _send(self, producer: Sender, records: Iterator[NewRecord]) -> None:
-        topic, fixed_key, fixed_partition = self._topic, self.fixed_key, self.fixed_partition
-        for key, value, headers, timestamp, partition in records:
-            if partition is not None:
-                self._check_partition(partition)
-            while True:
-                taken = producer.try_send(
-                    topic,
-                    value,
-                    key=key if fixed_key is None else fixed_key,
-                    partition=fixed_partition if partition is None else partition,
-                    timestamp_ms=timestamp,
-                    headers=headers,
-                )
-                if taken is not None:
-                    break
-                await producer.room()
-
-    def _check_partition(self, partition: int | None) -> None:
-        if partition is not None and partition >= self._partitions:
-            raise Failure(
-                f"Topic {self._topic} has partitions 0 to {self._partitions - 1}, not {partition}.",
-                Exit.NOT_FOUND,
-            )

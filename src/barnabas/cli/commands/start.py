@@ -13,7 +13,13 @@ import click
 from barnabas import __version__
 from barnabas.cli import logs
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.node_config import DEFAULT_DATA, StartOptions, everywhere, node_properties
+from barnabas.cli.node_config import (
+    DEFAULT_DATA,
+    StartOptions,
+    everywhere,
+    is_partial,
+    node_properties,
+)
 from barnabas.cli.options import DEFAULT_PORT, examples, format_address, parse_pairs
 from barnabas.cli.properties_file import load_properties
 
@@ -131,6 +137,13 @@ def _with_environment(
     properties = {**(file or {}), **found.properties}
     if not {"log.dirs", "log.dir"} & properties.keys():
         properties["log.dirs"] = os.path.abspath(DEFAULT_DATA)
+    if is_partial(properties) and "listeners" not in properties:
+        advertised = "advertised.listeners" in properties
+        options = (
+            everywhere(options)._replace(advertise=options.advertise)
+            if advertised
+            else everywhere(options)
+        )
     return properties, found.cluster_id, options
 
 

@@ -8,11 +8,20 @@ from datetime import UTC, datetime
 
 import click
 
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.client_settings import client_settings
+from barnabas.cli.exits import Failure
 from barnabas.cli.explain import explain
+from barnabas.cli.last_records import last_records
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, note, table
-from barnabas.cli.positions import Anchor, Start, clamp, parse_start
+from barnabas.cli.positions import (
+    Anchor,
+    Start,
+    beyond_the_end,
+    clamp,
+    in_the_future,
+    option_position,
+)
 from barnabas.cli.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
@@ -57,17 +66,15 @@ def purge(topic: str, before: str, only: tuple[int, ...], yes: bool, bootstrap: 
     """Delete the records of a topic that come before a place; the topic stays.
 
     When this returns nobody can read them any more. Their files go with the next retention run,
-    whole segments at a time.
+    whole segments at a time. An offset beyond the end, or a time in the future, is refused.
     """
-    try:
-        where = parse_start(before)
-    except ValueError as error:
-        raise Failure(f"--before: {error}.", Exit.USAGE) from None
-
-    async def plan(cluster: Cluster) -> dict[TopicPartition, tuple[int, int]]:
-        return await _plan(cluster, await _partitions(cluster, topic, only), where)
-
-    planned = with_cluster(bootstrap, plan)
+    where = option_position("--before", before)
+    names = with_cluster(bootstrap, lambda cluster: _partitions(cluster, topic, only))
+    kept = {}
+    if where.anchor is Anchor.LAST:
+        committed = {"isolation.level": "read_committed"}
+        kept = last_records(client_settings(bootstrap, "consumer", committed), names, where.number)
+    planned = with_cluster(bootstrap, lambda cluster: _plan(cluster, names, where, kept))
     offsets = {name: to for name, (start, to) in planned.items() if to > start}
     count = sum(to - planned[name][0] for name, to in offsets.items())
     if not offsets:
@@ -114,30 +121,32 @@ async def _partitions(cluster: Cluster, topic: str, only: Iterable[int]) -> list
 
 
 async def _plan(
-    cluster: Cluster, partitions: list[TopicPartition], where: Start
+    cluster: Cluster,
+    partitions: list[TopicPartition],
+    where: Start,
+    kept: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, tuple[int, int]]:
-    """(start, offset to delete to) of each partition."""
+    """(start, offset to delete to) of each partition. `kept`: where its last N records start.
+
+    Raises `Failure` for a position beyond the end.
+    """
     starts = await list_offsets(cluster, dict.fromkeys(partitions, EARLIEST))
     ends = await list_offsets(cluster, dict.fromkeys(partitions, LATEST))
-    at = None
-    if where.anchor in (Anchor.TIME, Anchor.AGO):
-        ago = where.anchor is Anchor.AGO
-        time = cluster.ports.clock.wall_ms() - where.number if ago else where.number
-        at = await list_offsets(cluster, dict.fromkeys(partitions, max(time, 0)))
+    now_ms = cluster.ports.clock.wall_ms()
+    time, found = where.time_ms(now_ms), dict(kept)
+    if time is not None:
+        at = await list_offsets(cluster, dict.fromkeys(partitions, time))
+        found = {name: each.offset for name, each in at.items() if each.offset >= 0}
+        if time > now_ms and not found:
+            raise in_the_future()
     planned = {}
     for name in partitions:
         start, end = starts[name].offset, ends[name].offset
-        match where.anchor:
-            case Anchor.BEGINNING:
-                to = start
-            case Anchor.OFFSET:
-                to = where.number
-            case Anchor.LAST:
-                to = end - where.number
-            case Anchor.TIME | Anchor.AGO if at is not None and at[name].offset >= 0:
-                to = at[name].offset
-            case _:
-                to = end
+        to = start if where.anchor is Anchor.BEGINNING else found.get(name, end)
+        if where.anchor is Anchor.OFFSET:
+            to = where.number
+            if to > end:
+                raise beyond_the_end(name, to, end)
         planned[name] = (start, clamp(to, start, end))
     return planned
 

@@ -10,6 +10,7 @@ import click
 
 from barnabas.cli.changes import change_options, changes_from
 from barnabas.cli.commands.topic_records import producers, purge
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.explain import explain
 from barnabas.cli.options import bootstrap_option, examples, filled, output_option, parse_pairs
@@ -216,7 +217,7 @@ def _partition(state: PartitionDescription) -> dict[str, object]:
 def _print_topic(topic: dict[str, Any], offsets: bool) -> None:
     click.echo(f"{click.style(topic['name'], bold=True)}  {topic['id']}")
     for key, value in topic["configs"].items():
-        click.echo(f"  {key}={value}")
+        click.echo(printable(f"  {key}={value}"))
     columns = ["partition", "leader", "leader_epoch", "replicas", "isr"]
     columns += ["start", "end"] if offsets else []
     rows = [

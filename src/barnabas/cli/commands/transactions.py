@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import click
 
 from barnabas.cli.commands.topic_records import producers
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.explain import says
 from barnabas.cli.hanging import abort_at, find_hanging
@@ -121,7 +122,7 @@ def describe(transactional_id: str, bootstrap: str, output: str) -> None:
         return
     facts["partitions"] = ", ".join(f"{topic}-{number}" for topic, number in found.partitions)
     for name, value in facts.items():
-        click.echo(f"{name:<17} {'-' if value in (None, '') else value}")
+        click.echo(f"{name:<17} {'-' if value in (None, '') else printable(value)}")
 
 
 async def _describe(cluster: Cluster, transactional_id: str) -> tuple[TransactionDescription, int]:

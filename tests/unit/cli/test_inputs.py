@@ -1,0 +1,133 @@
+"""Files as people save them give the records of a clean file, or a message that names the cause."""
+
+import json
+import logging
+
+import pytest
+
+from barnabas.cli.escaping import printable_json
+from barnabas.cli.formats import (
+    FieldReader,
+    JsonReader,
+    RawReader,
+    for_terminal,
+    template_writer,
+)
+from barnabas.cli.inputs import CsvInput, ExactInput, LineInput
+from barnabas.cli.logs import HumanFormatter, JsonFormatter
+from barnabas.cli.output import table
+from barnabas.cli.positions import parse_start
+from barnabas.records.record import Record
+
+LIMIT = 1000
+
+
+def read(source, data, step=None):
+    step = step or len(data) or 1
+    pieces = [data[at : at + step] for at in range(0, len(data), step)]
+    records = [record for piece in pieces for record in source.feed(piece, False)]
+    return [(each.key, each.value) for each in records + source.feed(b"", True)]
+
+
+@pytest.mark.parametrize("step", [1, None])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+def test_keyed_lines(encoding, step):
+    source = LineInput(RawReader(b"\t", b"NULL", (), skip_blank=True), None, LIMIT)
+    data = "zoë\ttea\r\n\r\n \r\nzoë\tNULL\r\n".encode(encoding)
+    assert read(source, data, step) == [("zoë".encode(), b"tea"), ("zoë".encode(), None)]
+
+
+@pytest.mark.parametrize("data", [b"a\rb\r", "a\nb\n".encode("utf-16-le"), b"a\n\nb\n\n"])
+def test_plain_lines(data):
+    source = LineInput(RawReader(None, None, (), skip_blank=True), None, LIMIT)
+    assert read(source, data) == [(None, b"a"), (None, b"b")]
+
+
+def test_a_delimiter_and_whole_are_exact():
+    data, reader = b"\xef\xbb\xbfa\r\n\n", RawReader(None, None, ())
+    assert read(ExactInput(reader, b"\n", LIMIT), data) == [(None, data[:5]), (None, b"")]
+    assert read(ExactInput(reader, None, LIMIT), data) == [(None, data)]
+    assert read(ExactInput(reader, None, LIMIT), b"") == [(None, b"")]
+    with pytest.raises(ValueError, match=r"-X max\.request\.size"):
+        read(ExactInput(reader, None, LIMIT), bytes(2 * LIMIT), 100)
+
+
+@pytest.mark.parametrize("step", [1, None])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        'id,name\n007,"Zoë, ""Z""\n€"\n',
+        'id;name\r\n\r\n007;"Zoë, ""Z""\n€"\r\n;\r\n',
+        'sep=|\nid|name|\n007|"Zoë, ""Z""\n€"|',
+        ' id\tname\n007\t"Zoë, ""Z""\n€"\n',
+    ],
+)
+def test_csv(text, encoding, step):
+    [(key, value)] = read(CsvInput((), key_field="id"), text.encode(encoding), step)
+    assert (key, json.loads(value)) == (b"007", {"id": "007", "name": 'Zoë, "Z"\n€'})
+
+
+def test_csv_with_a_title_or_without_a_header():
+    rows = [(None, b'{"a":"1,5","b":"x"}')]
+    assert read(CsvInput(()), b"Report;\n\na;b\n1,5;x\n") == rows
+    assert read(CsvInput((), columns=["a", "b"], separator=";"), b"1,5;x\n") == rows
+
+
+@pytest.mark.parametrize(
+    ("data", "told"),
+    [
+        (b"id,b\n1,2,3\n", "line 2: the header has 2 columns, this row has 3"),
+        (b"id,id\n1,2\n", "'id' twice"),
+        (b'id,b\n1,"2\n', "line 2: a quote is not closed"),
+        (b"id,b\n1,\xe9\n", "line 2: .* not UTF-8.*--encoding"),
+        (b"1,ann\n2,bob\n", "--columns"),
+        (b"a,b\n1,2\n", "no column 'id'; the columns are a, b"),
+        (b"PK\x03\x04....", "Excel"),
+    ],
+)
+def test_bad_csv_names_the_cause(data, told):
+    with pytest.raises(ValueError, match=told):
+        read(CsvInput((), key_field="id"), data)
+
+
+def test_json_keeps_numbers_and_takes_no_time():
+    value = b'{"amount":12345678901234567.89,"p":1.10,"big":1e400}'
+    [record] = JsonReader(())([b'{"timestamp":-1,"value":%b}' % value])
+    assert (record.value, record.timestamp) == (value, None)
+    [record] = FieldReader("a.p", ())([b'{"a": %b}' % value])
+    assert record[:2] == (b"1.10", b'{"a": %b}' % value)
+
+
+@pytest.mark.parametrize(
+    ("line", "told"),
+    [
+        (b"[", "a JSON array, not JSON Lines"),
+        (b"{", "does not end on its line"),
+        (b'{"id":1}', "plain JSON Lines load without -f json"),
+        (b'{"value":NaN}', "NaN"),
+        (b'{"value":' + b"[" * 100_000, "too deep"),
+    ],
+    ids=range(5),
+)
+def test_bad_json_names_the_cause(line, told):
+    with pytest.raises(ValueError, match=told):
+        list(JsonReader(())([line]))
+
+
+@pytest.mark.parametrize("text", ["1970-01-01T00:00+09:00", "0001-01-01", "1969-12-31T23:59:59Z"])
+def test_a_time_before_1970_is_the_beginning_of_time(text):
+    assert parse_start(text).number == 0
+
+
+def test_what_others_chose_reaches_no_terminal_or_log_raw(capsys):
+    name, shown = "a\x1b[2J\n\x9b\u202e", r"a\x1b[2J\n\x9b\u202e"
+    table(["GROUP"], [[name]])
+    assert capsys.readouterr().out == f"GROUP\n{shown}\n"
+    event = logging.makeLogRecord({"msg": name, "name": "x", "levelname": "INFO", "client": name})
+    assert HumanFormatter(colour=False).format(event).endswith(f"{shown} client={shown}")
+    assert JsonFormatter().format(event).isascii()
+    assert json.loads(printable_json(json.dumps(name, ensure_ascii=False))) == name
+    record = Record(3, 9, None, name.encode(), ((name, b"\xff"),))
+    write = for_terminal(template_writer(r"%t/%p@%o %T %k %K %S %s %h 1%%\n", b"-"))
+    assert write("t", 1, "", [record]).decode() == f"t/1@3 9 - -1 11 {shown} {shown}=\\xff 1%\n"
