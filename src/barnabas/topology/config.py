@@ -27,4 +27,4 @@ class TaskConfig:
     statestore_cache_max_bytes: int = 10 * 1024 * 1024
     """For this task. 0 turns caching off, so that every update is forwarded."""
     window_idle_close_ms: int | None = None
-    """After this long without input, stream time follows the wall clock. None: it never does."""
+    """After this long without input, windows close by the wall clock. None: they never do."""

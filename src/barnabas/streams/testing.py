@@ -1,0 +1,313 @@
+"""`TopologyTestDriver`: runs a topology in the test's own thread, without a broker."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, fields
+from datetime import datetime, timedelta
+from typing import Any, Final, Generic, Self, TypeVar
+
+from barnabas.records.record import Headers
+from barnabas.serialization.base import Context, Part
+from barnabas.topology.batches import AsyncCalls, OutputBatch, RecordColumns
+from barnabas.topology.config import TaskConfig
+from barnabas.topology.engine.executor import GlobalExecutor, TaskExecutor
+from barnabas.topology.engine.task import TaskMetrics
+from barnabas.topology.errors import StreamsError, TopologyError
+from barnabas.topology.graph import SinkNode, SourceNode
+from barnabas.topology.names import check_options
+from barnabas.topology.processor import Record
+from barnabas.topology.serdes import BYTES, Serde, bind
+from barnabas.topology.state.backend import MemoryBackend
+from barnabas.topology.topology import Topology
+from barnabas.topology.windows import millis
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+RawRecord = Record[bytes | None, bytes | None]
+
+_SETTINGS: Final = [field.name for field in fields(TaskConfig)]
+_MAX_ROUNDS: Final = 100_000
+
+
+class TopologyTestDriver:
+    """Every topic has one partition, and each input record is processed and committed at once.
+
+    Keywords are the settings of `TaskConfig`. `config` may be the application's whole dict of
+    settings; those that concern brokers are ignored. The wall clock moves only when told to.
+    """
+
+    def __init__(
+        self,
+        topology: Topology,
+        config: Mapping[str, Any] | None = None,
+        *,
+        application_id: str | None = None,
+        start_ms: int = 0,
+        **settings: Any,
+    ) -> None:
+        if not isinstance(topology, Topology):
+            raise TypeError("TopologyTestDriver takes a Topology: call builder.build().")
+        check_options(settings, _SETTINGS)
+        given = {name.replace(".", "_"): value for name, value in (config or {}).items()} | settings
+        self._config = TaskConfig(**{name: given[name] for name in _SETTINGS if name in given})
+        self._topology = topology
+        self._plan = topology.plan(application_id or given.get("application_id", "test"))
+        self._now_ms = start_ms
+        self._offsets: dict[str, int] = {}
+        self._unread: dict[str, deque[RawRecord]] = {}
+        self._changelogs: dict[str, list[OutputBatch]] = {}
+        self._in_flight: deque[tuple[str, list[RawRecord]]] = deque()
+        self._written: set[str] = set()
+        self._runner = asyncio.Runner()
+        self._thread: ThreadPoolExecutor | None = None
+        self._closed = False
+        backends = {name: MemoryBackend() for name in topology.stores}
+        self._globals = GlobalExecutor(self._plan, backends, self._config, start_ms)
+        self._tasks = {number: self._open(number, "") for number in self._plan.subtopologies}
+        self._commit()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.close()
+
+    def input_topic(
+        self, topic: str, *, key: Serde[Any] | None = None, value: Serde[Any] | None = None
+    ) -> InputTopic[Any, Any]:
+        """A topic to write to. The serdes default to those of the source that reads it."""
+        subs = {**self._plan.subtopologies, **self._plan.global_subtopologies}.values()
+        sources = [source for sub in subs for source in sub.sources]
+        found = next((source for source in sources if source.matches(topic)), None)
+        if found is None:
+            known = ", ".join(str(source.topic) for source in sources)
+            raise TopologyError(f"The topology does not read {topic!r}. It reads: {known}.")
+        node = self._topology.nodes[found.node]
+        assert isinstance(node, SourceNode)
+        return InputTopic(self, _Serdes(self._config, topic, key or node.key, value or node.value))
+
+    def output_topic(
+        self, topic: str, *, key: Serde[Any] | None = None, value: Serde[Any] | None = None
+    ) -> OutputTopic[Any, Any]:
+        """A topic to read, internal ones too. The serdes default to those of its sink."""
+        sinks = [node for node in self._topology.nodes.values() if isinstance(node, SinkNode)]
+        named = [s for s in sinks if topic in (s.topic, f"{self._plan.application_id}-{s.topic}")]
+        if topic in (self._config.errors_dead_letter_queue_topic_name, *self._plan.internal_topics):
+            named = named or [SinkNode(name="", topic=topic, key=BYTES, value=BYTES)]
+        sink = next(iter(named or [sink for sink in sinks if callable(sink.topic)]), None)
+        if sink is None:
+            known = ", ".join(dict.fromkeys(str(s.topic) for s in sinks if not s.internal))
+            raise TopologyError(f"The topology does not write {topic!r}. It writes: {known}.")
+        serdes = _Serdes(self._config, topic, key or sink.key, value or sink.value)
+        return OutputTopic(self._unread.setdefault(topic, deque()), serdes)
+
+    def produced_topic_names(self) -> set[str]:
+        """The topics that have been written, changelogs and repartition topics too."""
+        return set(self._written)
+
+    def store(self, name: str) -> Any:
+        """A store, to read or to fill. A global store is read-only."""
+        if name in self._globals.stores:
+            return self._globals.store(name)
+        for number, task in self._tasks.items():
+            if name in self._plan.subtopologies[number].stores:
+                return task.writable_store(name)
+        known = ", ".join(self._topology.stores) or "none"
+        raise TopologyError(f"No processor uses a store {name!r}. The stores are: {known}.")
+
+    @property
+    def metrics(self) -> dict[str, int]:
+        """processed, dropped, late, punctuations and dead_letters, summed over the tasks."""
+        counts = [asdict(task.metrics) for task in self._tasks.values()]
+        return {name: sum(count[name] for count in counts) for name in asdict(TaskMetrics())}
+
+    def advance_wall_clock(self, duration: timedelta) -> None:
+        """Move the wall clock, and run what becomes due."""
+        self._now_ms += millis("duration", duration)
+        for task in self._tasks.values():
+            with self._running(task):
+                task.punctuate(self._now_ms)
+            self._commit()
+
+    def restart(self) -> None:
+        """Lose all local state, and go on from the changelogs and the committed offsets."""
+        self._commit()
+        for number, task in self._tasks.items():
+            task.close()
+            self._tasks[number] = self._open(number, task.commit_metadata())
+
+    def close(self) -> None:
+        """Close the processors."""
+        self._closed = True
+        self._globals.close()
+        for executor in self._tasks.values():
+            executor.close()
+        if self._thread is not None:
+            self._thread.submit(self._runner.close).result()
+            self._thread.shutdown()
+            self._thread = None
+
+    def pipe(self, topic: str, records: Iterable[RawRecord]) -> None:
+        """Process serialized records as one batch, then all that follows from them."""
+        if self._closed:
+            raise StreamsError("The driver is closed, or has failed on an earlier record.")
+        self._deliver(topic, list(records))
+        self._commit()
+
+    @property
+    def wall_clock_ms(self) -> int:
+        """The driver's wall clock."""
+        return self._now_ms
+
+    def _open(self, number: int, metadata: str) -> TaskExecutor:
+        stores = self._plan.subtopologies[number].stores
+        backends = {name: MemoryBackend() for name in stores}
+        for name, spec in stores.items():
+            for log in self._changelogs.get(name, ()):
+                columns = log.timestamps, log.keys, log.values, log.headers
+                spec.restore(backends[name], RecordColumns(log.topic, 0, range(len(log)), *columns))
+        arguments = self._plan, number, 0, backends, self._config, self._now_ms
+        return TaskExecutor(*arguments, global_stores=self._globals, metadata={"": metadata})
+
+    def _deliver(self, topic: str, records: list[RawRecord]) -> None:
+        first = self._offsets.get(topic, 0)
+        self._offsets[topic] = first + len(records)
+        columns = (
+            [getattr(r, name) for r in records] for name in ("timestamp", "key", "value", "headers")
+        )
+        batch = RecordColumns(topic, 0, range(first, first + len(records)), *columns)
+        if any(sub.sources[0].matches(topic) for sub in self._plan.global_subtopologies.values()):
+            with self._running(self._globals):
+                self._globals.update(batch, self._now_ms)
+        for number, task in self._tasks.items():
+            if any(source.matches(topic) for source in self._plan.subtopologies[number].sources):
+                task.add(batch)
+                while task.buffered(topic):
+                    with self._running(task):
+                        task.process(self._now_ms)
+                self._flush(task)
+
+    def _flush(self, task: TaskExecutor) -> None:
+        with self._running(task):
+            task.flush(self._now_ms)
+        task.drop_caches()  # So that tests see values as they are after a restart.
+
+    def _commit(self) -> None:
+        for task in self._tasks.values():
+            self._flush(task)
+        for _ in range(_MAX_ROUNDS):
+            if not self._in_flight:
+                return
+            topic, records = self._in_flight.popleft()
+            self._deliver(topic, records)
+        raise StreamsError("The topology keeps feeding its own input.")
+
+    @contextmanager
+    def _running(self, executor: TaskExecutor | GlobalExecutor) -> Iterator[None]:
+        try:
+            yield
+            while isinstance(executor, TaskExecutor) and (calls := executor.awaiting()):
+                # In a thread of its own, since the test may already run an event loop.
+                self._thread = self._thread or ThreadPoolExecutor(1)
+                self._thread.submit(self._runner.run, _gather(calls)).result()
+                executor.resume()
+        except StreamsError:
+            self._closed = True
+            raise
+        finally:
+            for output in executor.take_output():
+                for part in output.split(1, len) if output.routes else [output]:
+                    self._collect(part)
+
+    def _collect(self, output: OutputBatch) -> None:
+        records = list(map(Record, output.keys, output.values, output.timestamps, output.headers))
+        self._written.add(output.topic)
+        self._unread.setdefault(output.topic, deque()).extend(records)
+        if output.store is not None:
+            self._changelogs.setdefault(output.store, []).append(output)
+        else:
+            self._in_flight.append((output.topic, records))
+
+
+async def _gather(calls: AsyncCalls) -> None:
+    await asyncio.gather(*calls.workers())
+
+
+@dataclass(frozen=True, slots=True)
+class _Serdes:
+    config: TaskConfig
+    topic: str
+    key: Any
+    value: Any
+
+    def convert(self, part: Part, item: Any, headers: Headers, method: str) -> Any:
+        codec = bind(self.key if part == "key" else self.value, self.config, self.topic, part)
+        if item is not None and codec.serde is not None:
+            return getattr(codec.serde, method)(item, Context(self.topic, part, headers))
+        return codec.dump(item) if method == "serialize" else codec.load(item)
+
+    def record(self, record: Record[Any, Any], method: str) -> Record[Any, Any]:
+        key = self.convert("key", record.key, record.headers, method)
+        value = self.convert("value", record.value, record.headers, method)
+        return Record(key, value, record.timestamp, record.headers)
+
+
+class InputTopic(Generic[K, V]):
+    """Writes records to a topology under test."""
+
+    def __init__(self, driver: TopologyTestDriver, serdes: _Serdes) -> None:
+        self._driver = driver
+        self._serdes = serdes
+
+    def pipe(
+        self,
+        key: K | None,
+        value: V | None,
+        timestamp: int | datetime | None = None,
+        headers: Headers = (),
+    ) -> None:
+        """Process one record. The timestamp, in milliseconds, defaults to the driver's wall clock."""
+        if isinstance(timestamp, datetime):
+            timestamp = round(timestamp.timestamp() * 1000)
+        time = self._driver.wall_clock_ms if timestamp is None else timestamp
+        self.pipe_batch([Record(key, value, time, tuple(headers))])
+
+    def pipe_batch(self, records: Iterable[Record[Any, Any]]) -> None:
+        """Process records with one commit after them all, so that caches merge their updates."""
+        raw = [self._serdes.record(record, "serialize") for record in records]
+        self._driver.pipe(self._serdes.topic, raw)
+
+
+class OutputTopic(Generic[K, V]):
+    """Reads what a topology under test has written. Each record is returned once."""
+
+    def __init__(self, unread: deque[RawRecord], serdes: _Serdes) -> None:
+        self._unread = unread
+        self._serdes = serdes
+
+    def __len__(self) -> int:
+        return len(self._unread)
+
+    def read_records(self) -> list[Record[K, V]]:
+        """The records, with timestamps and headers."""
+        records = [self._serdes.record(record, "deserialize") for record in self._unread]
+        self._unread.clear()
+        return records
+
+    def read(self) -> list[tuple[K, V]]:
+        """The (key, value) pairs."""
+        return [(record.key, record.value) for record in self.read_records()]
+
+    def read_values(self) -> list[V]:
+        """The values."""
+        return [record.value for record in self.read_records()]
+
+    def read_dict(self) -> dict[K, V]:
+        """The last value of each key."""
+        return dict(self.read())

@@ -1,0 +1,384 @@
+"""`KStream`: a stream of records, and its operators."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, Generic, TextIO, TypeVar, Unpack, cast, overload
+
+from barnabas.topology.dsl import grouped, stream_joins
+from barnabas.topology.dsl import table as tables
+from barnabas.topology.dsl.base import Flow, Materialized, StepOptions, checked
+from barnabas.topology.errors import TopologyError
+from barnabas.topology.graph import Partitioner, SinkNode, route_by
+from barnabas.topology.operators.deferred import ArrowStep, import_arrow
+from barnabas.topology.operators.stateless import Kind, branch, check_sync, pass_through, stateless
+from barnabas.topology.processor import Processor, run_processor
+from barnabas.topology.serdes import Serde
+from barnabas.topology.state.spec import StoreSpec
+from barnabas.topology.windows import JoinWindows
+
+K = TypeVar("K")
+V = TypeVar("V")
+KR = TypeVar("KR")
+VR = TypeVar("VR")
+VO = TypeVar("VO")
+
+_PREFIXES: Final[dict[Kind, str]] = {
+    "filter": "KSTREAM-FILTER",
+    "filter_not": "KSTREAM-FILTER",
+    "map": "KSTREAM-MAP",
+    "map_values": "KSTREAM-MAPVALUES",
+    "select_key": "KSTREAM-KEY-SELECT",
+    "flat_map": "KSTREAM-FLATMAP",
+    "flat_map_values": "KSTREAM-FLATMAPVALUES",
+    "peek": "KSTREAM-PEEK",
+}
+
+
+class Stateless(StepOptions, total=False):
+    """The keywords of a stateless step. `concurrency` bounds the calls of an async function."""
+
+    concurrency: int
+
+
+class KStream(Generic[K, V]):
+    """A stream of records. Each operator returns a new stream and leaves this one as it is.
+
+    The function of a stateless step may be an `async def`: its calls overlap, and its results
+    keep the records' order. Functions must not change the keys and values they are given.
+    """
+
+    def __init__(self, flow: Flow) -> None:
+        self.flow = flow
+
+    def _step(
+        self, kind: Kind, function: Any, options: Stateless, with_key: bool = True, prefix: str = ""
+    ) -> KStream[Any, Any]:
+        checked(options, Stateless)
+        operator = stateless(kind, function, options.get("concurrency"), with_key)
+        name = self.flow.graph.name(prefix or _PREFIXES[kind], options.get("name"))
+        flow = self.flow.then(name, operator)
+        if kind in ("map", "flat_map", "select_key"):
+            flow = flow.with_new_keys()
+        return KStream(flow.with_serdes(options))
+
+    def filter(
+        self, predicate: Callable[[K, V], object], **options: Unpack[Stateless]
+    ) -> KStream[K, V]:
+        """The records for which `predicate(key, value)` is true."""
+        return self._step("filter", predicate, options)
+
+    def filter_not(
+        self, predicate: Callable[[K, V], object], **options: Unpack[Stateless]
+    ) -> KStream[K, V]:
+        """The records for which `predicate(key, value)` is false."""
+        return self._step("filter_not", predicate, options)
+
+    @overload
+    def select_key(
+        self, mapper: Callable[[K, V], Awaitable[KR]], **options: Unpack[Stateless]
+    ) -> KStream[KR, V]: ...
+    @overload
+    def select_key(
+        self, mapper: Callable[[K, V], KR], **options: Unpack[Stateless]
+    ) -> KStream[KR, V]: ...
+    def select_key(self, mapper: Any, **options: Unpack[Stateless]) -> KStream[Any, V]:
+        """Replace each key by `mapper(key, value)`."""
+        return self._step("select_key", mapper, options)
+
+    def map(
+        self,
+        mapper: Callable[[K, V], tuple[KR, VR] | Awaitable[tuple[KR, VR]]],
+        **options: Unpack[Stateless],
+    ) -> KStream[KR, VR]:
+        """Replace each record by the (key, value) that `mapper(key, value)` returns."""
+        return self._step("map", mapper, options)
+
+    @overload
+    def map_values(
+        self, mapper: Callable[[V], Awaitable[VR]], **options: Unpack[Stateless]
+    ) -> KStream[K, VR]: ...
+    @overload
+    def map_values(
+        self, mapper: Callable[[V], VR], **options: Unpack[Stateless]
+    ) -> KStream[K, VR]: ...
+    def map_values(self, mapper: Any, **options: Unpack[Stateless]) -> KStream[K, Any]:
+        """Replace each value by `mapper(value)`."""
+        return self._step("map_values", mapper, options, with_key=False)
+
+    @overload
+    def map_values_with_key(
+        self, mapper: Callable[[K, V], Awaitable[VR]], **options: Unpack[Stateless]
+    ) -> KStream[K, VR]: ...
+    @overload
+    def map_values_with_key(
+        self, mapper: Callable[[K, V], VR], **options: Unpack[Stateless]
+    ) -> KStream[K, VR]: ...
+    def map_values_with_key(self, mapper: Any, **options: Unpack[Stateless]) -> KStream[K, Any]:
+        """Replace each value by `mapper(key, value)`."""
+        return self._step("map_values", mapper, options)
+
+    def flat_map(
+        self,
+        mapper: Callable[[K, V], Iterable[tuple[KR, VR]] | Awaitable[Iterable[tuple[KR, VR]]]],
+        **options: Unpack[Stateless],
+    ) -> KStream[KR, VR]:
+        """Replace each record by the (key, value) pairs of `mapper(key, value)`."""
+        return self._step("flat_map", mapper, options)
+
+    def flat_map_values(
+        self,
+        mapper: Callable[[V], Iterable[VR] | Awaitable[Iterable[VR]]],
+        **options: Unpack[Stateless],
+    ) -> KStream[K, VR]:
+        """Replace each record by one for each value of `mapper(value)`."""
+        return self._step("flat_map_values", mapper, options, with_key=False)
+
+    def flat_map_values_with_key(
+        self,
+        mapper: Callable[[K, V], Iterable[VR] | Awaitable[Iterable[VR]]],
+        **options: Unpack[Stateless],
+    ) -> KStream[K, VR]:
+        """Replace each record by one for each value of `mapper(key, value)`."""
+        return self._step("flat_map_values", mapper, options)
+
+    def peek(self, action: Callable[[K, V], object], **options: Unpack[Stateless]) -> KStream[K, V]:
+        """Call `action(key, value)` and pass the record on."""
+        return self._step("peek", action, options)
+
+    def foreach(self, action: Callable[[K, V], object], **options: Unpack[Stateless]) -> None:
+        """Call `action(key, value)`."""
+        self._step("peek", action, options, prefix="KSTREAM-FOREACH")
+
+    def print(self, label: str | None = None, *, file: TextIO | None = None) -> None:
+        """Write each record as a line, by default to standard output."""
+        label = label or self.flow.node.name
+
+        def write(key: K, value: V) -> None:
+            (file or sys.stdout).write(f"[{label}]: {key!r}, {value!r}\n")
+
+        self._step("peek", write, {}, prefix="KSTREAM-PRINTER")
+
+    def map_batches(
+        self, mapper: Callable[[Any], Any], *, schema: Any = None, **options: Unpack[StepOptions]
+    ) -> KStream[Any, dict[str, Any]]:
+        """Pass dict values to `mapper` as a pyarrow RecordBatch; it returns a batch or a table.
+
+        The batch has a column for each field, typed by `schema` if given, and also `_key`,
+        `_timestamp` and `_row`. A result keeps the key, time and headers of its `_row`.
+        """
+        checked(options, StepOptions)
+        check_sync("The function of map_batches", mapper)
+        import_arrow()
+        name = self.flow.graph.name("KSTREAM-MAPBATCHES", options.get("name"))
+        flow = self.flow.then(name, lambda wiring: ArrowStep(wiring, mapper, schema).step)
+        return KStream(flow.with_new_keys().with_serdes(options))
+
+    def split(self, *, name: str | None = None) -> BranchedKStream[K, V]:
+        """Divide the stream. Each record goes to the first branch that takes it."""
+        return BranchedKStream(self.flow, name)
+
+    def merge(self, other: KStream[K, V], *, name: str | None = None) -> KStream[K, V]:
+        """The records of both streams."""
+        if not isinstance(other, KStream):
+            raise TypeError(f"merge takes a KStream, not a {type(other).__name__}.")
+        one, two = self.flow, other.flow
+        node = one.graph.add(
+            one.graph.name("KSTREAM-MERGE", name), pass_through, [one.node, two.node]
+        )
+        rekeyed = one.rekeyed or two.rekeyed
+        return KStream(replace(one, node=node, sources=one.sources | two.sources, rekeyed=rekeyed))
+
+    def repartition(
+        self,
+        *,
+        partitions: int | None = None,
+        partitioner: Partitioner | None = None,
+        **options: Unpack[StepOptions],
+    ) -> KStream[K, V]:
+        """Send the records through an internal topic, which partitions them by key."""
+        checked(options, StepOptions)
+        if partitions is not None and partitions < 1:
+            raise TopologyError(f"partitions must be at least 1, not {partitions}.")
+        graph = self.flow.graph
+        name = options.get("name") or graph.name("KSTREAM-REPARTITION")
+        return KStream(
+            graph.repartition(self.flow.with_serdes(options), name, partitions, partitioner)
+        )
+
+    def to(
+        self,
+        topic: str | Callable[[K, V], str],
+        *,
+        key: Serde[K] | None = None,
+        value: Serde[V] | None = None,
+        partitioner: Callable[[str, K, V, int], int | Iterable[int] | None] | None = None,
+        name: str | None = None,
+    ) -> None:
+        """Write the records to a topic, or each to the one that `topic(key, value)` names."""
+        flow = self.flow
+        sink = SinkNode(name=flow.graph.name("KSTREAM-SINK", name), topic=topic)
+        sink.key, sink.value, sink.route = (
+            key or flow.key,
+            value or flow.value,
+            route_by(partitioner),
+        )
+        flow.graph.topology.add(sink, [flow.node])
+
+    def to_table(self, **options: Unpack[Materialized]) -> tables.KTable[K, V]:
+        """The latest value of each key. A null value deletes its key."""
+        checked(options, Materialized)
+        name = self.flow.graph.name("KSTREAM-TOTABLE", options.get("name"))
+        store = self.flow.graph.store_name("KSTREAM-TOTABLE", options)
+        return tables.source_table(
+            self.flow.with_serdes(options).by_key(name), name, store, options
+        )
+
+    def group_by_key(self, **options: Unpack[StepOptions]) -> grouped.KGroupedStream[K, V]:
+        """Group by the current key. `name` names the repartition topic, if one is needed."""
+        checked(options, StepOptions)
+        return grouped.KGroupedStream(self.flow.with_serdes(options), options.get("name"))
+
+    def group_by(
+        self, selector: Callable[[K, V], KR], **options: Unpack[StepOptions]
+    ) -> grouped.KGroupedStream[KR, V]:
+        """Group by `selector(key, value)`, through a repartition topic."""
+        keyed = self._step("select_key", selector, cast(Stateless, options))
+        return grouped.KGroupedStream(keyed.flow, options.get("name"))
+
+    def process(
+        self,
+        supplier: Callable[[], Processor[K, V, KR, VR]],
+        *,
+        stores: Sequence[str | StoreSpec] = (),
+        **options: Unpack[StepOptions],
+    ) -> KStream[KR, VR]:
+        """Run a `Processor`. Its input is not repartitioned: call `repartition` first if needed."""
+        flow = self._process("KSTREAM-PROCESSOR", supplier, stores, options)
+        return KStream(flow.with_new_keys().with_serdes(options))
+
+    def process_values(
+        self,
+        supplier: Callable[[], Processor[K, V, K, VR]],
+        *,
+        stores: Sequence[str | StoreSpec] = (),
+        **options: Unpack[StepOptions],
+    ) -> KStream[K, VR]:
+        """Run a `Processor` that keeps each record's key, so no repartition topic follows."""
+        flow = self._process("KSTREAM-PROCESSVALUES", supplier, stores, options)
+        return KStream(flow.with_serdes(options))
+
+    def _process(
+        self, prefix: str, supplier: Any, stores: Sequence[str | StoreSpec], options: StepOptions
+    ) -> Flow:
+        checked(options, StepOptions)
+        graph = self.flow.graph
+        operator = run_processor(supplier, fixed_key=prefix == "KSTREAM-PROCESSVALUES")
+        name = options.get("name") or graph.name(prefix)
+        return self.flow.then(name, operator, graph.topology.store_names(stores))
+
+    def join(
+        self,
+        other: KStream[K, VO] | tables.KTable[K, VO] | tables.GlobalKTable[Any, VO],
+        joiner: Callable[[V, VO], VR],
+        windows: JoinWindows | None = None,
+        *,
+        on: Callable[[K, V], object] | None = None,
+        **options: Unpack[stream_joins.Joined],
+    ) -> KStream[K, VR]:
+        """`joiner(value, other_value)` for each match.
+
+        Another stream needs `windows`. A versioned table may have `grace`. A global table is
+        looked up by `on(key, value)`, or by the key.
+        """
+        return self._join(other, joiner, windows, on, (False, False), options)
+
+    def left_join(
+        self,
+        other: KStream[K, VO] | tables.KTable[K, VO] | tables.GlobalKTable[Any, VO],
+        joiner: Callable[[V, VO | None], VR],
+        windows: JoinWindows | None = None,
+        *,
+        on: Callable[[K, V], object] | None = None,
+        **options: Unpack[stream_joins.Joined],
+    ) -> KStream[K, VR]:
+        """As `join`; a record of this stream without a match is joined with None."""
+        return self._join(other, joiner, windows, on, (True, False), options)
+
+    def outer_join(
+        self,
+        other: KStream[K, VO],
+        joiner: Callable[[V | None, VO | None], VR],
+        windows: JoinWindows,
+        **options: Unpack[stream_joins.Joined],
+    ) -> KStream[K, VR]:
+        """As `join`; a record of either stream without a match is joined with None."""
+        if not isinstance(other, KStream):
+            raise TypeError("A stream's outer_join takes a KStream. For a table use left_join.")
+        return self._join(other, joiner, windows, None, (True, True), options)
+
+    def _join(
+        self,
+        other: object,
+        joiner: Callable[[Any, Any], Any],
+        windows: JoinWindows | None,
+        on: Callable[[Any, Any], Any] | None,
+        outer: tuple[bool, bool],
+        options: stream_joins.Joined,
+    ) -> KStream[Any, Any]:
+        checked(options, stream_joins.Joined)
+        check_sync("A joiner", joiner)
+        if isinstance(other, KStream) != isinstance(windows, JoinWindows):
+            raise TopologyError(
+                "A join of two streams, and no other, takes windows: JoinWindows(timedelta(...))."
+            )
+        if on is not None and not isinstance(other, tables.GlobalKTable):
+            raise TopologyError(
+                "on= is for global tables. Otherwise call select_key before the join."
+            )
+        if "grace" in options and not isinstance(other, tables.KTable):
+            raise TopologyError("grace= is for versioned tables. For streams it is in JoinWindows.")
+        flow = self.flow.with_serdes({"key": options.get("key") or self.flow.key})
+        if isinstance(other, KStream) and windows is not None:
+            join = partial(stream_joins.with_stream, flow, other.flow, windows, outer)
+        elif isinstance(other, tables.KTable):
+            join = partial(stream_joins.with_table, flow, other.flow, other.table, outer[0])
+        elif isinstance(other, tables.GlobalKTable):
+            join = partial(stream_joins.with_global_table, flow, other.store_name, on, outer[0])
+        else:
+            raise TypeError(
+                f"Join a KStream, KTable or GlobalKTable, not a {type(other).__name__}."
+            )
+        return KStream(join(joiner, options).with_serdes(options))
+
+
+class BranchedKStream(Generic[K, V]):
+    """The branches of a split. A record that no branch takes is left out."""
+
+    def __init__(self, flow: Flow, name: str | None) -> None:
+        self._branches: list[tuple[Callable[..., Any], str]] = []
+        self._flow = flow.then(flow.graph.name("KSTREAM-BRANCH", name), branch(self._branches))
+        self._complete = False
+
+    def branch(
+        self, predicate: Callable[[K, V], object], *, name: str | None = None
+    ) -> KStream[K, V]:
+        """The records for which the predicate holds, of those that no earlier branch takes."""
+        check_sync("A branch's predicate", predicate)
+        return self._add(predicate, name or str(len(self._branches) + 1))
+
+    def default_branch(self, *, name: str | None = None) -> KStream[K, V]:
+        """The remaining records."""
+        stream = self._add(lambda _key, _value: True, name or "0")
+        self._complete = True
+        return stream
+
+    def _add(self, predicate: Callable[..., Any], suffix: str) -> KStream[K, V]:
+        if self._complete:
+            raise TopologyError("No record can reach a branch after the default branch.")
+        name = self._flow.graph.name("", self._flow.node.name, suffix)
+        self._branches.append((predicate, name))
+        return KStream(self._flow.then(name, pass_through))

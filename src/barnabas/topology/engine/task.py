@@ -1,0 +1,238 @@
+"""The state that the steps of one task share: the current record, clocks, stores and outputs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal, Protocol, TypeAlias
+
+from barnabas.records.record import Headers
+from barnabas.serialization.base import Part
+from barnabas.serialization.registry.schemas import RegistryUnavailable
+from barnabas.topology.batches import AsyncCalls, OutputBatch
+from barnabas.topology.config import TaskConfig
+from barnabas.topology.errors import (
+    ErrorContext,
+    RecordError,
+    Response,
+    StreamsError,
+    TopologyError,
+    dead_letter_headers,
+)
+from barnabas.topology.graph import Step
+from barnabas.topology.serdes import Codec, bind
+from barnabas.topology.windows import FOREVER
+
+log = logging.getLogger("barnabas.streams")
+
+Row: TypeAlias = tuple[int, Any, Any, int, Headers, bytes | None, bytes | None, int]
+"""An input record: offset, key, value, timestamp; then headers, key, value and timestamp as read."""
+
+Origin: TypeAlias = tuple[str | None, Row, Headers]
+"""The topic, row and headers of the record in process, kept by a step that finishes it later."""
+
+Stage: TypeAlias = Literal["deserialization", "processing", "production"]
+
+NO_ROW: Final[Row] = (-1, None, None, -1, (), None, None, -1)
+
+
+@dataclass(slots=True)
+class TaskMetrics:
+    """Counts since the task was opened."""
+
+    processed: int = 0
+    dropped: int = 0
+    """As Java's dropped-records: null keys, missed windows, records skipped after an error."""
+    late: int = 0
+    """Records that came too late for all their windows."""
+    punctuations: int = 0
+    dead_letters: int = 0
+
+
+@dataclass(slots=True)
+class Clock:
+    """An operator's own stream time. It is saved with the committed offsets."""
+
+    time: int = -1
+    advanced: Callable[[], None] | None = None
+    """Emits what has become due. Only a clock that has this follows the wall clock when idle."""
+
+
+@dataclass(eq=False, slots=True)
+class Schedule:
+    """A scheduled punctuator."""
+
+    node: str
+    interval: int
+    due: int
+    punctuator: Callable[[int], object]
+
+    def cancel(self) -> None:
+        """Do not call it again."""
+        self.due = FOREVER
+
+    def skip_past(self, time: int) -> None:
+        """Move to the first point of the grid after that time."""
+        if self.due <= time:
+            self.due += ((time - self.due) // self.interval + 1) * self.interval
+
+
+class Deferred(Protocol):
+    """A step that collects records and handles them together."""
+
+    pending: list[tuple[Any, Any, int, Origin]]
+    batch_size: int
+
+    def start(self) -> AsyncCalls | None:
+        """Handle the pending records, or return the calls to wait for."""
+        ...
+
+    def finish(self, calls: AsyncCalls) -> None:
+        """Forward the results of those calls."""
+        ...
+
+
+class Task:
+    """See the module."""
+
+    def __init__(
+        self, application_id: str, subtopology: int, partition: int, config: TaskConfig, now_ms: int
+    ) -> None:
+        self.application_id = application_id
+        self.id = f"{subtopology}_{partition}"
+        self.partition = partition
+        self.config = config
+        self.now_ms = now_ms
+        self.topic: str | None = None
+        self.row = NO_ROW
+        self.headers: Headers = ()
+        self.timestamp = -1
+        self.stream_time = -1
+        self.next_punctuation = FOREVER
+        self.commit_requested = False
+        self.metrics = TaskMetrics()
+        self.stores: dict[str, Any] = {}
+        self.global_stores: Mapping[str, Any] = {}
+        self.outputs: dict[str, OutputBatch] = {}
+        self.shared: dict[str, Any] = {}
+        """Objects that several nodes of one operator use."""
+        self.clocks: dict[str, Clock] = {}
+        self.saved_times: Mapping[str, int] = {}
+        self.deferred: dict[str, Deferred] = {}
+        self.stream_schedules: list[Schedule] = []
+        self.wall_schedules: list[Schedule] = []
+        self.initializers: list[Callable[[], object]] = []
+        self.closers: list[Callable[[], object]] = []
+        self._warnings: dict[str, int] = {}
+
+    def output(self, topic: str) -> OutputBatch:
+        """The records that wait to be sent to a topic."""
+        if topic not in self.outputs:
+            self.outputs[topic] = OutputBatch(topic)
+        return self.outputs[topic]
+
+    def codec(self, serde: Any, internal_topic: str, part: Part) -> Codec:
+        """A serde bound to one of the application's own topics."""
+        return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part, state=True)
+
+    def clock(self, name: str) -> Clock:
+        """The clock of that name, at its last committed time."""
+        return self.clocks.setdefault(name, Clock(self.saved_times.get(name, -1)))
+
+    def schedule(
+        self,
+        node: str,
+        interval: int,
+        by_stream_time: bool,
+        punctuator: Callable[[int], object],
+        start_ms: int | None,
+    ) -> Schedule:
+        """Add a punctuator."""
+        first = 0 if by_stream_time else self.now_ms + interval
+        schedule = Schedule(node, interval, first if start_ms is None else start_ms, punctuator)
+        if by_stream_time:
+            self.stream_schedules.append(schedule)
+            self.next_punctuation = min(self.next_punctuation, schedule.due)
+        else:
+            self.wall_schedules.append(schedule)
+        return schedule
+
+    def origin(self) -> Origin:
+        """The record in process."""
+        return self.topic, self.row, self.headers
+
+    def enter(self, origin: Origin = (None, NO_ROW, ())) -> None:
+        """Make that record, or none, the one in process."""
+        self.topic, self.row, self.headers = origin
+
+    def drop(self, reason: str) -> None:
+        """Count a dropped record."""
+        self.metrics.dropped += 1
+        self._warn(f"Dropped a record: {reason}", None)
+
+    def error_context(self, node: str | None) -> ErrorContext:
+        """The record in process, as a handler sees it."""
+        offset, _, _, _, headers, key, value, timestamp = self.row
+        partition = -1 if self.topic is None else self.partition
+        return ErrorContext(
+            self.id, node, self.topic, partition, offset, timestamp, key, value, headers
+        )
+
+    def failed(
+        self, stage: Stage, node: str | None, error: Exception, context: ErrorContext | None = None
+    ) -> None:
+        """Ask the stage's handler. Returns if the record is to be skipped, or raises `RecordError`."""
+        if isinstance(error, StreamsError):
+            raise error
+        context = context or self.error_context(node)
+        setting = f"{stage}_exception_handler"
+        summary = f"{stage.capitalize()} failed at {context}: {type(error).__name__}: {error}"
+        if isinstance(error, RegistryUnavailable):  # Not the record's fault, so never skip it.
+            raise RecordError(summary, context) from error
+        try:
+            response = Response(getattr(self.config, setting)(context, error))
+        except Exception as failure:
+            raise RecordError(f"{summary}. Then {setting} failed: {failure}", context) from failure
+        if (topic := self.config.errors_dead_letter_queue_topic_name) is not None:
+            timestamp = context.timestamp if context.timestamp >= 0 else self.now_ms
+            headers = dead_letter_headers(context, error)
+            self.output(topic).append(context.key, context.value, timestamp, headers)
+            self.metrics.dead_letters += 1
+        if response is Response.FAIL:
+            raise RecordError(
+                f"{summary.rstrip('.')}. To skip such records, set {setting}=log_and_continue.",
+                context,
+            ) from error
+        self.metrics.dropped += 1
+        self._warn(f"Skipped a record after a {stage} error ({type(error).__name__})", error)
+
+    def _warn(self, message: str, error: Exception | None) -> None:
+        """Log the 1st, 10th, 100th... time, so that a flood of bad records does not fill the log."""
+        count = self._warnings[message] = self._warnings.get(message, 0) + 1
+        if str(count).rstrip("0") == "1":
+            where = self.error_context(None)
+            log.warning("%s, at %s (%d so far).", message, where, count, exc_info=error)
+
+
+@dataclass(frozen=True, slots=True)
+class Wiring:
+    """What an operator builds its step from."""
+
+    task: Task
+    name: str
+    forward: Step
+    """Passes a record to all children."""
+    children: Mapping[str, Step]
+    late: Step | None
+    stores: list[str] = field(default_factory=list)
+
+    def connected_store(self, name: str) -> Any:
+        """A store that this node may use."""
+        if name in self.stores:
+            return self.task.stores[name]
+        if name in self.task.global_stores:
+            return self.task.global_stores[name]
+        raise TopologyError(
+            f"{self.name} is not connected to a store {name!r}. Name it in stores=[...]."
+        )

@@ -1,0 +1,200 @@
+"""Serdes of windowed keys, and serdes bound to a topic as plain functions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import timedelta
+from struct import Struct
+from typing import Any, Final, Generic, Protocol, TypeVar
+
+import msgspec
+
+from barnabas.serialization.base import Context, Part
+from barnabas.serialization.json_ import Json
+from barnabas.serialization.primitives import Bytes, String
+from barnabas.topology.config import TaskConfig
+from barnabas.topology.windows import FOREVER, Windowed, millis
+
+T = TypeVar("T")
+
+INT32: Final = Struct(">i")
+INT64: Final = Struct(">q")
+TWO_INT64: Final = Struct(">qq")
+BYTES: Final = Bytes()
+
+_encode_json: Final = msgspec.json.Encoder().encode
+_decode_json: Final = msgspec.json.Decoder().decode
+
+
+class Serde(Protocol[T]):
+    """A serializer and deserializer, such as those of `barnabas.serialization`."""
+
+    def serialize(self, value: T, context: Context, /) -> bytes:
+        """The bytes of a value that is not None."""
+        ...
+
+    def deserialize(self, data: bytes, context: Context, /) -> T:
+        """The value."""
+        ...
+
+
+def check_serde(argument: str, serde: object) -> None:
+    """Raise `TypeError` unless it is a serde or None."""
+    if isinstance(serde, type):
+        name = serde.__name__
+        hint = f"{name}()" if hasattr(serde, "serialize") else "String() or Json()"
+        raise TypeError(f"{argument}= takes a serde object such as {hint}, not the class {name}.")
+    if serde is not None and not (hasattr(serde, "serialize") or hasattr(serde, "deserialize")):
+        raise TypeError(f"{argument}= takes a serde such as String() or Json(), not {serde!r}.")
+
+
+class WrappingSerde:
+    """A serde around another. If that is None, a topology uses its default serde."""
+
+    def __init__(self, inner: Serde[Any] | None) -> None:
+        check_serde("inner", inner)
+        self.inner = inner
+
+    def wrap(self, inner: Codec) -> Codec:
+        """This serde's functions, given those of the inner one."""
+        raise NotImplementedError
+
+    def serialize(self, value: Any, context: Context, /) -> bytes:
+        """See `Serde`."""
+        return bind(self, TaskConfig(), context.topic, context.part).encode(value)
+
+    def deserialize(self, data: bytes, context: Context, /) -> Any:
+        """See `Serde`."""
+        return bind(self, TaskConfig(), context.topic, context.part).decode(data)
+
+
+class WindowedSerde(WrappingSerde, Generic[T]):
+    """The inner key's bytes, then the window's."""
+
+    suffix_bytes: int
+
+    def wrap(self, inner: Codec) -> Codec:
+        """See `WrappingSerde`."""
+        return Codec(
+            lambda value: inner.encode(value.key) + self.suffix(value),
+            lambda data: self.window(inner.decode(data[: -self.suffix_bytes]), data),
+        )
+
+    def deserialize(self, data: bytes, context: Context, /) -> Windowed[T]:
+        """See `Serde`."""
+        result: Windowed[T] = super().deserialize(data, context)
+        return result
+
+    def suffix(self, value: Windowed[T]) -> bytes:
+        """The window's bytes."""
+        raise NotImplementedError
+
+    def window(self, key: T, data: bytes) -> Windowed[T]:
+        """The key in the window that `data` ends with."""
+        raise NotImplementedError
+
+
+class TimeWindowedSerde(WindowedSerde[T]):
+    """Java's format of a time-windowed key: the key, then the window's start as int64.
+
+    The size is not in the bytes; None means an unlimited window.
+    """
+
+    suffix_bytes = 8
+
+    def __init__(self, inner: Serde[T] | None, size: timedelta | None) -> None:
+        super().__init__(inner)
+        self._size_ms = FOREVER if size is None else millis("size", size)
+
+    def suffix(self, value: Windowed[T]) -> bytes:
+        """See `WindowedSerde`."""
+        return INT64.pack(value.start_ms)
+
+    def window(self, key: T, data: bytes) -> Windowed[T]:
+        """See `WindowedSerde`."""
+        (start,) = INT64.unpack(data[-8:])
+        return Windowed(key, start, min(start + self._size_ms, FOREVER))
+
+
+class SessionWindowedSerde(WindowedSerde[T]):
+    """Java's format of a session key: the key, then end and start as int64."""
+
+    suffix_bytes = 16
+
+    def suffix(self, value: Windowed[T]) -> bytes:
+        """See `WindowedSerde`."""
+        return TWO_INT64.pack(value.end_ms, value.start_ms)
+
+    def window(self, key: T, data: bytes) -> Windowed[T]:
+        """See `WindowedSerde`."""
+        end, start = TWO_INT64.unpack(data[-16:])
+        return Windowed(key, start, end)
+
+
+@dataclass(frozen=True, slots=True)
+class Codec:
+    """A serde bound to a topic. `encode` and `decode` do not take None."""
+
+    encode: Callable[[Any], bytes]
+    decode: Callable[[bytes], Any]
+    serde: Any = None
+    """Set if the serde may look at headers, which `encode` and `decode` do not give it."""
+
+    def dump(self, value: Any) -> bytes | None:
+        """`encode`, with None for None."""
+        return None if value is None else self.encode(value)
+
+    def load(self, data: bytes | None) -> Any:
+        """`decode`, with None for None."""
+        return None if data is None else self.decode(data)
+
+    def copy(self, value: Any) -> Any:
+        """An equal value that shares nothing with this one."""
+        return None if value is None else self.decode(self.encode(value))
+
+
+def bind(serde: Any, config: TaskConfig, topic: str, part: Part, *, state: bool = False) -> Codec:
+    """The functions of a serde, or of the default serde if it is None.
+
+    `state`: the bytes are read back by this application, so nothing may be converted silently.
+    """
+    if serde is None:
+        serde = config.default_key_serde if part == "key" else config.default_value_serde
+    if serde is None:
+        serde = BYTES
+    if isinstance(serde, WrappingSerde):
+        return serde.wrap(bind(serde.inner, config, topic, part, state=state))
+    context = Context(topic, part)
+    general = Codec(
+        lambda value: serde.serialize(value, context),
+        lambda data: serde.deserialize(data, context),
+        None if type(serde).__module__ == Bytes.__module__ else serde,
+    )
+    if type(serde) is String and serde.serialize("é", context) == "é".encode():
+        return Codec(str.encode, bytes.decode)
+    if type(serde) is Json and getattr(serde, "_shape", True) is None and part == "value":
+        return _json_codec(general, state)
+    return general
+
+
+def _json_codec(general: Codec, exact: bool) -> Codec:
+    """msgspec where it agrees with `Json()`, which decides the rest and words the errors."""
+
+    def encode(value: Any) -> bytes:
+        try:
+            data = _encode_json(value)
+        except (TypeError, ValueError):
+            return general.encode(value)
+        # msgspec writes NaN as null and a set as a list.
+        if (exact or data.find(b"null") >= 0) and _decode_json(data) != value:
+            return general.encode(value)
+        return data
+
+    def decode(data: bytes) -> Any:
+        try:
+            return _decode_json(data)
+        except (ValueError, RecursionError):
+            return general.decode(data)
+
+    return Codec(encode, decode)
