@@ -18,7 +18,7 @@ _PLACES = {
     "CannotConnect": "barnabas.client.errors",
     "ClientError": "barnabas.client.errors",
     "Column": "barnabas.client.column",
-    "CommitRefused": "barnabas.client.consumer.subscription_state",
+    "CommitRefused": "barnabas.client.errors",
     "ConnectionLost": "barnabas.client.errors",
     "Consumer": "barnabas.client.consumer.api",
     "Deliveries": "barnabas.client.producer.deliveries",

@@ -7,11 +7,11 @@ from barnabas.client.consumer.offset_reset import NoOffset as NoOffset
 from barnabas.client.consumer.records import Batch as Batch
 from barnabas.client.consumer.records import Event as Event
 from barnabas.client.consumer.running import RebalanceListener as RebalanceListener
-from barnabas.client.consumer.subscription_state import CommitRefused as CommitRefused
 from barnabas.client.errors import AlreadyCommitted as AlreadyCommitted
 from barnabas.client.errors import BufferFull as BufferFull
 from barnabas.client.errors import CannotConnect as CannotConnect
 from barnabas.client.errors import ClientError as ClientError
+from barnabas.client.errors import CommitRefused as CommitRefused
 from barnabas.client.errors import ConnectionLost as ConnectionLost
 from barnabas.client.errors import DeliveryFailed as DeliveryFailed
 from barnabas.client.errors import RecordTooLarge as RecordTooLarge

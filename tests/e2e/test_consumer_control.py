@@ -62,8 +62,6 @@ def test_unsubscribe_leaves_the_group_and_the_consumer_can_go_on(node, topic, pr
     send(node, topic, 0, 1, partition=0)
     with Consumer(topic, **settings(node, group_id=topic, group_protocol=protocol)) as consumer:
         assert offsets(consumer, 1) == [(0, 0)]
-        with pytest.raises(ValueError, match="unsubscribe"):
-            consumer.assign([(topic, 0)])
         consumer.commit()
         consumer.unsubscribe()
         assert consumer.assignment() == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -11,12 +12,20 @@ DEFAULT: Final = f"localhost:{DEFAULT_PORT}"
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Host and port from `HOST:PORT`, `HOST` (port 9092) or `[IPV6]:PORT`. Raises `ValueError`."""
-    host, colon, port = text.rpartition(":")
-    if not colon or text.endswith("]"):
-        host, port = text, str(DEFAULT_PORT)
+    """Host and port from `HOST:PORT`, `HOST` (port 9092) or `[IPV6]:PORT`. A listener name in front
+    (`PLAINTEXT://`) is ignored, as Java's client does. Raises `ValueError`."""
+    bare = re.sub(r"^[\w+.-]+://", "", text.strip()).removesuffix("/")
+    host, colon, port = bare.rpartition(":")
+    if not colon or bare.endswith("]"):
+        host, port = bare, str(DEFAULT_PORT)
     host = host.removeprefix("[").removesuffix("]")
-    if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65_536:
+    if (
+        not host
+        or "/" in host
+        or not port.isascii()
+        or not port.isdigit()
+        or not 0 < int(port) < 65_536
+    ):
         raise ValueError(f"{text!r} is no address: use HOST:PORT")
     return host, int(port)
 
@@ -24,12 +33,12 @@ def parse_address(text: str) -> tuple[str, int]:
 def parse_addresses(value: object) -> tuple[tuple[str, int], ...]:
     """`bootstrap.servers`: a text with commas, or a list of texts. Raises `ValueError`."""
     if isinstance(value, str):
-        parts = value.split(",")
+        parts = [value]
     elif isinstance(value, Iterable) and not isinstance(value, bytes | bytearray | memoryview):
         parts = [_text(part) for part in value]
     else:
         parts = [_text(value)]
-    found = tuple(parse_address(part.strip()) for part in parts if part.strip())
+    found = tuple(parse_address(each) for part in parts for each in re.findall(r"[^,\s]+", part))
     if not found:
         raise ValueError(
             f"bootstrap.servers is empty: use HOST:PORT, or leave it out for {DEFAULT}"

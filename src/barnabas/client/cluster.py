@@ -23,6 +23,11 @@ from barnabas.wire.messages.metadata_response import MetadataResponse
 Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
 Address = tuple[str, int]
+OTHER_LOOP = (
+    "this client belongs to the event loop, thread and process in which it was started: start "
+    "another one here, or use barnabas.sync"
+)
+
 _ANY = -1
 """Stands for "whichever node answers" among the connections being opened."""
 
@@ -46,6 +51,7 @@ class Cluster:
         self._seed: Connection | None = None
         self._dialer = Dialer(ports, self.config)
         self._closed = False
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     async def __aenter__(self) -> Cluster:
         try:
@@ -76,6 +82,14 @@ class Cluster:
 
     # -- connections --
 
+    def _check_loop(self) -> None:
+        """Sockets belong to the loop that opened them: on another one no response would ever come."""
+        loop = asyncio.get_running_loop()
+        if self._loop is None:
+            self._loop = loop
+        elif loop is not self._loop:
+            raise RuntimeError(OTHER_LOOP)
+
     def open_connection(self, node: int) -> Connection | None:
         """The connection to a node if it is open right now."""
         connection = self._connections.get(node)
@@ -83,6 +97,7 @@ class Cluster:
 
     async def connection(self, node: int) -> Connection:
         """The connection to a node, opened if need be. Raises `CannotConnect`."""
+        self._check_loop()
         connection = self.open_connection(node)
         if connection is not None:
             return connection
@@ -111,6 +126,7 @@ class Cluster:
 
     async def any_connection(self) -> Connection:
         """An open connection to whichever node answers. Raises `CannotConnect`."""
+        self._check_loop()
         for connection in [*self._connections.values(), self._seed]:
             if connection is not None and not connection.closed:
                 return connection
@@ -209,11 +225,19 @@ class Cluster:
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(error_code(response.error_code), "no metadata")
         self.metadata.update(response, self.ports.clock.monotonic_ms())
+        for node, connection in list(self._connections.items()):
+            now = self.metadata.nodes.get(node)
+            if now is not None and (now.host, now.port) != (connection.host, connection.port):
+                del self._connections[node]  # the node has moved; another one may be there now
+                connection.close()
         return response
 
     async def _picture(self, request: MetadataRequest) -> MetadataResponse:
         """The answer of any node. One that gives none is the last to be asked again."""
         connection = await self.any_connection()
+        for node, each in list(self._connections.items()):
+            if each is connection:  # ask another node next time: this one's metadata may be stale
+                self._connections[node] = self._connections.pop(node)
         try:
             return await connection.request(request, MetadataResponse)
         except ClientError:

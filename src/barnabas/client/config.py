@@ -39,7 +39,9 @@ class ProducerConfig:
 
     acks: int = -1
     enable_idempotence: bool = True
-    batch_size: int = 16_384
+    batch_size: int = 524_288
+    """Java's default is 16 KiB. A batch costs the same Python work whatever its size, and takes only the
+    memory that its records need."""
     linger_ms: int = 5
     compression: Codec = Codec.NONE
     compression_level: int | None = None
@@ -64,6 +66,8 @@ class ProducerConfig:
             raise ValueError("acks must be 0, 1 or -1 (all)")
         if self.enable_idempotence and self.acks != -1:
             raise ValueError("an idempotent producer needs acks=all")
+        if self.transactional_id == "":
+            raise ValueError("transactional.id must not be empty: leave it out")
         if self.transactional_id is not None and not self.enable_idempotence:
             raise ValueError("a transactional producer is idempotent")
         if not 1 <= self.max_in_flight <= 5 and self.enable_idempotence:

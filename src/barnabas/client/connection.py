@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeVar, cast
 
 from barnabas import __version__
@@ -16,6 +17,7 @@ from barnabas.client.errors import (
     RequestTimedOut,
 )
 from barnabas.client.exchange import Exchange, fallback_version
+from barnabas.client.old_brokers import must_split, send_split
 from barnabas.ports import Buffer, Ports, Timer, Transport
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.message import Message
@@ -216,6 +218,11 @@ class Connection:
         version: int | None = None,
     ) -> Response:
         """Send and wait. Raises `RequestTimedOut`, `ConnectionLost`, `UnsupportedVersion`."""
+        if self._error is None:
+            used = self.version(type(request)) if version is None else version
+            if must_split(request, used):
+                send = partial(self.request, response=response, timeout_ms=timeout_ms, version=used)
+                return cast(Response, await send_split(request, send))
         future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
 
         def settle(message: Message | None, error: Exception | None) -> None:

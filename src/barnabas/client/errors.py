@@ -6,10 +6,10 @@ never reached a node, or its answer never reached us.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, TypeVar
 
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError, restore_error
 
 T = TypeVar("T")
 _CODES: Final = {code.value: code for code in ErrorCode}
@@ -17,6 +17,9 @@ _CODES: Final = {code.value: code for code in ErrorCode}
 
 class ClientError(Exception):
     """The root of this module's errors."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return restore_error, (type(self), self.args), vars(self)
 
 
 class CannotConnect(ClientError):
@@ -59,6 +62,16 @@ class BufferFull(ClientError):
 
 class RecordTooLarge(ClientError):
     """A record alone exceeds the producer's request limit."""
+
+
+class CommitRefused(KafkaError):
+    """A commit for partitions that are no longer this consumer's: somebody else continues there, at
+    the last offset that was committed in time."""
+
+    def __init__(self, partitions: Iterable[tuple[str, int]]) -> None:
+        self.partitions = tuple(sorted(partitions))
+        names = ", ".join(f"{topic}-{number}" for topic, number in self.partitions)
+        super().__init__(ErrorCode.ILLEGAL_GENERATION, f"no longer assigned: {names}")
 
 
 def only(entries: Sequence[T], what: str) -> T:

@@ -11,6 +11,7 @@ from barnabas.wire.messages.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from barnabas.wire.uuids import ZERO
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +97,21 @@ class MetadataCache:
         if state is None or (found := state.partitions.get(partition)) is None:
             return -1
         return found.leader if found.leader in self.nodes else -1
+
+    def leader_epoch(self, topic: str, partition: int) -> int:
+        """The newest known leader epoch of a partition, -1 when unknown."""
+        state = self.topics.get(topic)
+        found = None if state is None else state.partitions.get(partition)
+        return -1 if found is None else found.leader_epoch
+
+    def topic_id(self, topic: str) -> bytes:
+        """The id of a topic; zero when the topic is unknown or the broker has no topic ids."""
+        state = self.topics.get(topic)
+        return ZERO if state is None else state.id
+
+    def recreated(self, topic: str, known_id: bytes) -> bool:
+        """Whether the name now belongs to another topic than the one with `known_id`."""
+        return known_id != ZERO and self.topic_id(topic) not in (ZERO, known_id)
 
     def moved(self, topic: str, partition: int, leader: int, leader_epoch: int) -> bool:
         """A node said who leads a partition now (KIP-951); whether that was news."""

@@ -1,63 +1,122 @@
-"""An event loop in a thread of its own, for callers that block."""
+"""An event loop in a thread of its own, for callers that block.
+
+A signal handler may call in here while the code that it interrupted is in here too. So waiting takes no
+lock that the loop's thread needs, as `threading.Event` and `concurrent.futures.Future` would.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
+import sys
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 from barnabas.host.loop import new_event_loop
 
 T = TypeVar("T")
+
 Lock = threading.Lock
 RLock = threading.RLock
 Thread = threading.Thread
 current_thread = threading.current_thread
+thread_id = threading.get_ident
+process_id = os.getpid
+
+EXIT_WAIT_S: Final = 60.0
+"""How long the end of the program waits for a loop that is still closing."""
 
 
 class Latch:
     """Set once, from any thread; others wait for it. Waiting can be interrupted by Ctrl-C."""
 
-    __slots__ = ("_event", "error")
+    __slots__ = ("_waiters", "error", "is_set")
 
     def __init__(self) -> None:
-        self._event = threading.Event()
+        self._waiters: list[threading.Lock] = []
+        self.is_set = False
         self.error: BaseException | None = None
 
     def set(self, error: BaseException | None = None) -> None:
         """Let all go on; with `error` they raise it."""
         self.error = error
-        self._event.set()
-
-    @property
-    def is_set(self) -> bool:
-        """Whether it was set."""
-        return self._event.is_set()
+        self.is_set = True
+        while self._waiters:
+            with suppress(IndexError):  # another thread took the last one
+                self._waiters.pop().release()
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait up to `timeout` seconds; False when that was too short. Raises what it was set with."""
-        if not self._event.wait(timeout):
-            return False
+        if not self.is_set:
+            waiter = Lock()
+            waiter.acquire()
+            self._waiters.append(waiter)
+            limit = -1 if timeout is None else min(max(timeout, 0), threading.TIMEOUT_MAX)
+            if not self.is_set and not waiter.acquire(timeout=limit):
+                with suppress(ValueError):
+                    self._waiters.remove(waiter)
+                return False
         if self.error is not None:
             raise self.error
         return True
 
 
-class LoopThread:
-    """Runs an event loop in a daemon thread until `stop`."""
+class LoopStopped(RuntimeError):
+    """The loop ended before a call was finished."""
 
-    def __init__(self, name: str) -> None:
+
+class _Call:
+    """A coroutine that another thread waits for."""
+
+    def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
+        self.latch = Latch()
+        self.work = work
+        self.task: asyncio.Task[Any] | None = None
+
+    def start(self) -> None:
+        self.task = asyncio.ensure_future(self.work)
+        self.task.add_done_callback(self._done)
+
+    def _done(self, task: asyncio.Task[Any]) -> None:
+        self.latch.set(
+            LoopStopped("the call was cancelled") if task.cancelled() else task.exception()
+        )
+
+    def cancel(self) -> None:
+        if self.task is not None:
+            self.task.cancel()
+
+
+class LoopThread:
+    """Runs an event loop in a daemon thread until `stop`.
+
+    `stopped` makes the error for calls that the loop's end cuts off. Raises `RuntimeError` where gevent
+    or eventlet have replaced threads.
+    """
+
+    def __init__(self, name: str, stopped: Callable[[], Exception] | None = None) -> None:
+        _refuse_green_threads()
         self.loop = new_event_loop()
+        self.loop.set_exception_handler(_report)
+        self.pid = os.getpid()
+        self._stopped = stopped or (lambda: LoopStopped(f"{name} has stopped"))
+        self._calls: set[_Call] = set()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
-        self.loop.run_forever()
-        self.loop.run_until_complete(self.loop.shutdown_asyncgens())
-        self.loop.close()
+        try:
+            self.loop.run_forever()
+            self.loop.run_until_complete(self.loop.shutdown_asyncgens())
+        finally:
+            self.loop.close()
+            for call in list(self._calls):
+                if not call.latch.is_set:
+                    call.latch.set(LoopStopped())
 
     @property
     def is_current(self) -> bool:
@@ -67,7 +126,7 @@ class LoopThread:
     @property
     def alive(self) -> bool:
         """Whether the loop runs: not after `stop`, and never in a forked process."""
-        return self._thread.is_alive()
+        return self.pid == os.getpid() and self._thread.is_alive()
 
     def soon(self, callback: Callable[[], object]) -> None:
         """Call `callback` on the loop. Raises `RuntimeError` once it is stopped."""
@@ -76,20 +135,79 @@ class LoopThread:
     def call(self, work: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
         """Run a coroutine on the loop and wait for its result. Ctrl-C cancels it, and so does the end
         of `timeout` seconds, with `TimeoutError`."""
-        future = asyncio.run_coroutine_threadsafe(work, self.loop)
+        if self.is_current:
+            work.close()
+            raise RuntimeError("a callback of the client must not wait for the client")
+        call = _Call(work)
+        self._calls.add(call)
         try:
-            return future.result(timeout)
+            try:
+                self.soon(call.start)
+            except RuntimeError:
+                work.close()
+                raise LoopStopped from None
+            if not call.latch.wait(timeout):
+                raise TimeoutError
+        except LoopStopped:
+            raise self._stopped() from None
         except BaseException:
-            future.cancel()
+            with suppress(RuntimeError):
+                self.soon(call.cancel)
             raise
+        finally:
+            self._calls.discard(call)
+        assert call.task is not None
+        result: T = call.task.result()
+        return result
 
     def stop(self) -> None:
         """End the loop and wait for the thread; harmless twice."""
-        if self._thread.is_alive() and not self.is_current:
-            self.loop.call_soon_threadsafe(self.loop.stop)
+        if self.alive and not self.is_current:
+            with suppress(RuntimeError):  # it is ending already
+                self.soon(self.loop.stop)
             self._thread.join()
+
+    def join_at_exit(self) -> None:
+        """The loop will stop by itself: let the end of the program wait for that."""
+        atexit.register(self._join)
+
+    def _join(self) -> None:
+        if self.alive:
+            self._thread.join(EXIT_WAIT_S)
+
+
+def _report(
+    loop: asyncio.AbstractEventLoop,
+    context: dict[str, Any],
+    finalizing: Callable[[], bool] = sys.is_finalizing,  # the module's names are gone by then
+) -> None:
+    """The tasks of a client that is still open when the interpreter ends are not errors."""
+    if not finalizing():
+        loop.default_exception_handler(context)
+
+
+def _refuse_green_threads() -> None:
+    """An event loop in a greenlet would block all other greenlets, or be blocked by them."""
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent is not None and gevent.is_module_patched("threading"):
+        library = "gevent"
+    elif eventlet is not None and eventlet.is_monkey_patched("thread"):
+        library = "eventlet"
+    else:
+        return
+    raise RuntimeError(
+        f"{library} has replaced Python's threads, and this client needs a real one. Use it in a "
+        f"process that {library} has not patched, such as a prefork or threaded worker."
+    )
 
 
 def at_fork(in_child: Callable[[], None]) -> None:
-    """Call `in_child` in every child process that this one forks, before anything else."""
-    os.register_at_fork(after_in_child=in_child)
+    """Call `in_child` in every child process that Python forks. A fork made in C may skip it: compare
+    `process_id` as well."""
+    if hasattr(os, "register_at_fork"):  # not on Windows
+        os.register_at_fork(after_in_child=in_child)
+
+
+def held_by_caller(lock: Any) -> bool:
+    """Whether the calling thread holds this `RLock`."""
+    return bool(lock._is_owned())

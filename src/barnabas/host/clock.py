@@ -3,18 +3,63 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from types import BuiltinFunctionType
+from typing import Final
+
+from barnabas.ports import Timer
+
+# Tests freeze time by replacing `time.monotonic_ns` (freezegun). Timeouts must go on all the same.
+_monotonic_ns: Final[Callable[[], int]] = (
+    partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
+    if hasattr(time, "clock_gettime_ns")
+    else partial(time.monotonic_ns)
+)
 
 
 def monotonic_ms() -> int:
     """Milliseconds from an arbitrary start; never goes back. For threads without a loop."""
-    return time.monotonic_ns() // 1_000_000
+    return _monotonic_ns() // 1_000_000
 
 
 def wall_ms() -> int:
     """Milliseconds since the epoch; may jump. For threads without a loop."""
     return time.time_ns() // 1_000_000
+
+
+class _ThreadTimer:
+    """A timer for a loop whose own clock is frozen."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, delay_ms: int, callback: Callable[[], None]
+    ) -> None:
+        self._loop = loop
+        self._callback: Callable[[], None] | None = callback
+        self._thread = threading.Timer(delay_ms / 1000, self._due)
+        self._thread.daemon = True
+        self._thread.start()
+
+    def _due(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._run)
+
+    def _run(self) -> None:
+        if self._callback is not None:
+            self._callback()
+
+    def cancel(self) -> None:
+        """Forget the call."""
+        self._callback = None
+        self._thread.cancel()
+
+
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
 
 
 class HostClock:
@@ -25,11 +70,12 @@ class HostClock:
     runs, do not assume that they have passed.
     """
 
-    __slots__ = ("_loop", "monotonic_ns")
+    __slots__ = ("_freezable", "_loop", "monotonic_ns")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self.monotonic_ns = time.monotonic_ns
+        self._freezable = isinstance(loop, asyncio.BaseEventLoop)  # uvloop reads the clock in C
+        self.monotonic_ns = _monotonic_ns
 
     def wall_ms(self) -> int:
         """Milliseconds since the epoch; may jump."""
@@ -37,12 +83,25 @@ class HostClock:
 
     def monotonic_ms(self) -> int:
         """Milliseconds from an arbitrary start; never goes back."""
-        return time.monotonic_ns() // 1_000_000
+        return _monotonic_ns() // 1_000_000
 
-    def call_later(self, delay_ms: int, callback: Callable[[], None]) -> asyncio.TimerHandle:
+    def _frozen(self) -> bool:
+        return self._freezable and type(time.monotonic) is not BuiltinFunctionType
+
+    def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
         """Run `callback` on the event loop after `delay_ms`."""
+        if self._frozen():
+            return _ThreadTimer(self._loop, delay_ms, callback)
         return self._loop.call_later(delay_ms / 1000, callback)
 
     async def sleep(self, delay_ms: int) -> None:
         """Return after `delay_ms`."""
-        await asyncio.sleep(delay_ms / 1000)
+        if delay_ms <= 0 or not self._frozen():
+            await asyncio.sleep(delay_ms / 1000)
+            return
+        future: asyncio.Future[None] = self._loop.create_future()
+        timer = _ThreadTimer(self._loop, delay_ms, partial(_wake, future))
+        try:
+            await future
+        finally:
+            timer.cancel()

@@ -10,6 +10,7 @@ from time import perf_counter_ns
 from typing import Final
 
 from barnabas.host.file_region import HostFileRegion
+from barnabas.host.optional_calls import REFUSED
 from barnabas.host.page_cache import is_warm, is_whole, whole_until
 from barnabas.ports import Buffer
 
@@ -61,7 +62,12 @@ def sync_data(fd: int) -> None:
     if sys.platform == "darwin":
         import fcntl
 
-        fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in REFUSED:
+                raise
+            os.fsync(fd)  # network file systems have no F_FULLFSYNC
     else:
         os.fdatasync(fd)
 
@@ -195,10 +201,10 @@ class HostFile:
         assert _RWF_NOWAIT is not None
         try:
             got = os.preadv(self._fd, [into], position, _RWF_NOWAIT)
-        except BlockingIOError:
+        except (BlockingIOError, NotImplementedError):
             return None
         except OSError as error:
-            if error.errno == errno.EOPNOTSUPP:
+            if error.errno in REFUSED:
                 return None
             raise
         # A short read is the end of the file or the first cold page: the size tells which.

@@ -6,6 +6,8 @@ import errno
 import os
 from typing import Final
 
+from barnabas.host.optional_calls import REFUSED
+
 SPANS_MAX: Final = 128
 """Of the whole process, as descriptors are: one Fetch may ask for hundreds of partitions, and what a
 client asks for must never keep a log from opening its next file."""
@@ -61,4 +63,7 @@ class HostFileRegion:
                 sent += count
         except BlockingIOError:
             pass
+        except OSError as error:  # without sendfile the caller reads and writes the rest
+            if error.errno not in REFUSED:
+                raise
         return sent

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import struct
+import sys
 from collections.abc import Callable
 
-_OFD_SETLK: int | None = getattr(fcntl, "F_OFD_SETLK", None)
+from barnabas.host.optional_calls import REFUSED
+
+_OFD_SETLK: int | None = 37 if sys.platform == "linux" else None
+"""F_OFD_SETLK. macOS has it too, but lays out `struct flock` differently."""
 
 
 def lock_file(path: str) -> Callable[[], None]:
@@ -37,8 +40,16 @@ def lock_file(path: str) -> Callable[[], None]:
 
 
 def _set_lock(fd: int) -> None:
-    if _OFD_SETLK is None:
-        fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        return
-    # struct flock: type, whence, start, length (0 = to the end), pid (must be 0)
-    fcntl.fcntl(fd, _OFD_SETLK, struct.pack("hhqqi0q", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+    import fcntl  # not on Windows, where only the client runs
+
+    if _OFD_SETLK is not None:
+        # struct flock: type, whence, start, length (0 = to the end), pid (must be 0)
+        whole_file = struct.pack("hhqqi0q", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+        try:
+            fcntl.fcntl(fd, _OFD_SETLK, whole_file)
+        except OSError as error:
+            if error.errno == errno.EACCES or error.errno not in REFUSED:  # EACCES: it is held
+                raise
+        else:
+            return
+    fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import sys
 import time
 
@@ -20,6 +19,8 @@ class HostMachine:
 
     def usage(self) -> Usage:
         """All that is known; about 0.1 ms, and 0.3 µs more for each open file."""
+        import resource  # not on Windows, where only the client runs
+
         virtual, resident = _memory()
         threads, started_ms = _stat()
         read, written = _disk()
@@ -66,6 +67,8 @@ def _memory() -> tuple[int, int]:
     if pages:
         size = os.sysconf("SC_PAGE_SIZE")
         return int(pages[0]) * size, int(pages[1]) * size
+    import resource
+
     largest = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return _UNKNOWN, largest if sys.platform == "darwin" else largest * 1024
 

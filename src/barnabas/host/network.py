@@ -22,11 +22,9 @@ What callers must know, seen with strace and by trial on uvloop 0.23 and asyncio
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import socket
 import sys
-import termios
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from struct import Struct
@@ -98,7 +96,7 @@ class StreamTransport:
 
     def unlock_writes(self) -> None:
         """From now on `write` leaves Python's lock to other threads, which uvloop's does not."""
-        if self._descriptor >= 0:
+        if self._descriptor >= 0 and sys.platform != "win32":  # there a socket is no file
             self.write = self._write_unlocked
 
     def _write_unlocked(self, data: Buffer) -> None:
@@ -123,7 +121,15 @@ class StreamTransport:
         waiting = self.get_write_buffer_size()
         if waiting or self._descriptor < 0 or sys.platform != "linux":
             return waiting
-        (queued,) = _INT.unpack(fcntl.ioctl(self._descriptor, termios.TIOCOUTQ, bytes(_INT.size)))
+        import fcntl  # not on Windows
+        import termios
+
+        try:
+            (queued,) = _INT.unpack(
+                fcntl.ioctl(self._descriptor, termios.TIOCOUTQ, bytes(_INT.size))
+            )
+        except OSError:  # a sandbox may refuse it
+            return 0
         return int(queued)
 
     def disarm(self) -> None:

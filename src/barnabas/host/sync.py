@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import errno
 import os
 import platform
 import re
@@ -12,9 +11,27 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from barnabas.host.file import HostFile
+from barnabas.host.optional_calls import REFUSED
 
 PARALLEL_MIN_FILES = 2
 SYNCFS_MIN_FILES = 8
+SYNCFS_FILE_SYSTEMS = frozenset({"ext3", "ext4", "xfs"})
+"""File systems on which syncfs is known to make data durable. On others, FUSE for one, it can return
+success without syncing anything."""
+
+
+def honours_syncfs(device: int, mountinfo: str = "/proc/self/mountinfo") -> bool:
+    """Whether the volume with this device number has one of `SYNCFS_FILE_SYSTEMS`."""
+    number = f"{os.major(device)}:{os.minor(device)}"
+    try:
+        with open(mountinfo, encoding="utf-8", errors="replace") as lines:
+            for line in lines:
+                mount, _, rest = line.partition(" - ")
+                if mount.split()[2:3] == [number]:
+                    return rest.partition(" ")[0] in SYNCFS_FILE_SYSTEMS
+    except OSError:
+        pass
+    return False
 
 
 def load_syncfs() -> Callable[[int], None] | None:
@@ -61,13 +78,14 @@ class GroupSync:
     of 30 grows (8 files: 7.7, 4.8, 15 ms). Files on several volumes are treated per volume.
     """
 
-    __slots__ = ("_pool", "_syncfs", "_threads")
+    __slots__ = ("_pool", "_syncfs", "_threads", "_trusted")
 
     def __init__(self, threads: int) -> None:
         self._threads = threads
         # Made here, not when first needed: several threads may sync at once. It starts no thread.
         self._pool = ThreadPoolExecutor(threads - 1, "barnabas-sync") if threads > 1 else None
         self._syncfs = load_syncfs()
+        self._trusted: dict[int, bool] = {}
 
     def sync(self, files: Sequence[HostFile]) -> None:
         """Make all `files` durable; returns when every one has been tried.
@@ -95,9 +113,15 @@ class GroupSync:
         if self._pool is not None:
             self._pool.shutdown()
 
+    def _trusts(self, device: int) -> bool:
+        if device not in self._trusted:
+            self._trusted[device] = honours_syncfs(device)
+        return self._trusted[device]
+
     def _sync_volume(self, files: list[HostFile]) -> OSError | None:
-        if self._syncfs is not None and len(files) >= SYNCFS_MIN_FILES:
-            return self._sync_whole_volume(self._syncfs, files)
+        syncfs = self._syncfs
+        if syncfs is not None and len(files) >= SYNCFS_MIN_FILES and self._trusts(files[0].device):
+            return self._sync_whole_volume(syncfs, files)
         if len(files) < PARALLEL_MIN_FILES or self._pool is None:
             return _sync_each(files)
         share = min(self._threads, len(files))
@@ -115,7 +139,7 @@ class GroupSync:
         try:
             syncfs(files[0].fileno())
         except OSError as error:
-            if error.errno in (errno.ENOSYS, errno.EPERM):  # a sandbox forbids it
+            if error.errno in REFUSED:  # a sandbox forbids it
                 self._syncfs = None
                 return self._sync_volume(files)
             for file in files:

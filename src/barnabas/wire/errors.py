@@ -239,6 +239,16 @@ class KafkaError(Exception):
     def __str__(self) -> str:
         return self.code.name if self.message is None else f"{self.code.name}: {self.message}"
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return restore_error, (type(self), self.args), vars(self)
+
+
+def restore_error(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    """Unpickle an exception without calling its constructor, whose parameters may differ from `args`."""
+    error = kind.__new__(kind)
+    error.args = args
+    return error
+
 
 class UnsupportedVersion(KafkaError):
     """A message cannot be written, or read, in the version asked for (code 35)."""

@@ -90,6 +90,7 @@ def test_failed_syncfs_marks_every_file(
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(disk._group_sync, "_syncfs", syncfs)
+    disk._group_sync._trusted[files[0].device] = True
     with pytest.raises(OSError, match="Input/output error"):
         disk.sync_files(files)
     for file in files:
@@ -108,6 +109,7 @@ def test_forbidden_syncfs_falls_back(
         raise OSError(errno.EPERM, "Operation not permitted")
 
     monkeypatch.setattr(disk._group_sync, "_syncfs", syncfs)
+    disk._group_sync._trusted[files[0].device] = True
     calls = fail_syncs(monkeypatch, set())
     disk.sync_files(files)
     disk.sync_files(files)

@@ -6,10 +6,11 @@ import asyncio
 import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, TypeVar
 
-from barnabas.client.consumer.arguments import Configured
+from barnabas.client.consumer.arguments import Configured, record_limit
 from barnabas.client.consumer.decoding import MustAsk
 from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
@@ -28,6 +29,7 @@ from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.processor import Processor
+from barnabas.host.clock import HostClock
 from barnabas.ports import Clock
 
 T = TypeVar("T")
@@ -91,10 +93,11 @@ class Consumer(Configured[K, V]):
         """Commit what is processed (`finished`: all that was handed out), leave the group (static
         members stay), disconnect. Harmless twice."""
         running = self._running
-        if running is None or self._stopping or running.inherited:
+        if running is None or self._stopping or running.forked:
             return
         if self._processor is not None:
             await self._processor.stopped()
+        self._loop = asyncio.get_running_loop()
         self._stopping = True  # the listener may still commit
         work = asyncio.ensure_future(_on(running, running.close(finished=finished)))
         try:
@@ -125,6 +128,7 @@ class Consumer(Configured[K, V]):
         return self._running.ours()
 
     async def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        self._loop = asyncio.get_running_loop()
         return await _on(self._core(), work)
 
     def _heard(self) -> None:
@@ -132,8 +136,9 @@ class Consumer(Configured[K, V]):
         processor = self._processor  # another thread takes it away
         if processor is not None:
             processor.wake()
-        if self._waiters and self._loop is not None and not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._wake)
+        if self._waiters and self._loop is not None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._wake)
 
     def _wake(self) -> None:
         for waiter in self._waiters:
@@ -144,7 +149,9 @@ class Consumer(Configured[K, V]):
         """Called on the core's loop: run the listener on the application's."""
         if self._listener is None or self._loop is None or self._loop.is_closed():
             return
-        method = getattr(self._listener, f"on_{what}")
+        method = getattr(self._listener, f"on_{what}", None)
+        if method is None:
+            return
         told = asyncio.run_coroutine_threadsafe(_called(method, partitions), self._loop)
         await asyncio.wrap_future(told)
 
@@ -153,6 +160,7 @@ class Consumer(Configured[K, V]):
     async def __aiter__(self) -> AsyncIterator[Event[K, V]]:
         """All events, for as long as the consumer runs."""
         running = self._core()
+        running.check_started()
         while self._running is running:
             given = False
             self._raise(running)
@@ -176,7 +184,7 @@ class Consumer(Configured[K, V]):
         """What is there, up to `max_records` (max.poll.records); waits up to `timeout_ms` for the
         first. The events of the last call count as processed. Raises `KafkaError`, `ClientError`.
         """
-        limit = self._setup.config.max_poll_records if max_records is None else max_records
+        limit = record_limit(max_records) or self._setup.config.max_poll_records
         running = self._core()
         self._raise(running)
         running.hand.finish()
@@ -211,7 +219,7 @@ class Consumer(Configured[K, V]):
         running.hand.finish()
         clock = running.ports.clock
         deadline = clock.monotonic_ms() + timeout_ms
-        while (batch := running.hand.take_batch(max_records)) is None:
+        while (batch := running.hand.take_batch(record_limit(max_records))) is None:
             left = deadline - clock.monotonic_ms()
             if left <= 0:
                 return None
@@ -224,6 +232,7 @@ class Consumer(Configured[K, V]):
     async def batches(self) -> AsyncIterator[Batch]:
         """All batches as columns, for as long as the consumer runs."""
         use_arrays()
+        self._core().check_started()
         while self._running is not None:
             running = self._core()
             self._raise(running)
@@ -267,6 +276,7 @@ class Consumer(Configured[K, V]):
         if self._processor is not None:
             raise RuntimeError("process() runs already")
         plan = Plan(handler, concurrency, order, processes, retry, dead_letter, max_in_flight)
+        self._core().check_started()
         self._processor = Processor(self._core(), self._setup, plan)
         try:
             await self._processor.run()
@@ -286,9 +296,9 @@ class Consumer(Configured[K, V]):
 
     async def _wait(self, running: Running, timeout_ms: int | None) -> None:
         """Until something is ready, or time is up."""
-        loop = asyncio.get_running_loop()
+        loop = self._loop = asyncio.get_running_loop()  # it may be another one by now
         waiter: asyncio.Future[None] = loop.create_future()
-        timer = None if timeout_ms is None else loop.call_later(timeout_ms / 1000, self._wake)
+        timer = None if timeout_ms is None else HostClock(loop).call_later(timeout_ms, self._wake)
         self._waiters.append(waiter)
         try:
             running.hand.idle()  # last: it wakes the core's thread, which needs Python's lock
@@ -322,7 +332,7 @@ class Consumer(Configured[K, V]):
         """Read these (topic, partition) without group management. A dict gives start offsets; without
         one a new partition starts at the committed offset, or where auto.offset.reset says.
 
-        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        It ends a subscription. Raises `KafkaError` for an unknown topic or partition.
         """
         wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
         await self._run(self._core().assign(wanted))

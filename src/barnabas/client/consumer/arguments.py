@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Generic, TypeAlias, overload
 
 from barnabas.client.consumer.records import K, V
@@ -12,7 +12,15 @@ from barnabas.client.consumer.settings import consumer_settings, topics_and_conf
 from barnabas.client.errors import CannotConnect
 from barnabas.serialization.base import Deserializer
 
-What: TypeAlias = str | re.Pattern[str] | Mapping[str, object]
+What: TypeAlias = str | re.Pattern[str] | Mapping[str, object] | Iterable[str]
+LISTENER_METHODS = ("on_assigned", "on_revoked", "on_lost")
+
+
+def record_limit(max_records: int | None) -> int | None:
+    """`max_records`, checked. Raises `ValueError` for a limit at which no record would ever come."""
+    if max_records is not None and max_records < 1:
+        raise ValueError(f"max_records must be at least 1, not {max_records}")
+    return max_records
 
 
 class Configured(Generic[K, V]):
@@ -54,6 +62,10 @@ class Configured(Generic[K, V]):
         self._subscription, config = topics_and_config(what)
         self._setup = consumer_settings(config, options)
         self._listener = listener
+        if isinstance(listener, type):
+            raise TypeError(f"listener: pass an instance of {listener.__name__}, not the class")
+        if listener is not None and not any(hasattr(listener, name) for name in LISTENER_METHODS):
+            raise TypeError(f"listener: {listener!r} has none of {', '.join(LISTENER_METHODS)}")
         try:
             self._begin()
         except CannotConnect as error:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import re
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import Any, TypeVar
 
-from barnabas.client.consumer.arguments import Configured
+from barnabas.client.consumer.arguments import LISTENER_METHODS, Configured, record_limit
 from barnabas.client.consumer.commit_holds import CommitHolds
 from barnabas.client.consumer.decoding import MustAsk
 from barnabas.client.consumer.records import Batch, Event, K, V
@@ -29,6 +30,7 @@ from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.processor import Processor
 from barnabas.host.background import Latch, Lock, LoopThread, Thread, current_thread
+from barnabas.host.lifecycle import in_signal_handler
 
 T = TypeVar("T")
 G = TypeVar("G")
@@ -52,6 +54,11 @@ class Consumer(Configured[K, V]):
 
     def _begin(self) -> None:
         """Raises `CannotConnect`."""
+        for name in LISTENER_METHODS:
+            if inspect.iscoroutinefunction(getattr(self._listener, name, None)):
+                raise TypeError(
+                    f"the listener's {name} is a coroutine function: use barnabas.Consumer"
+                )
         self._latch = Latch()
         self._lock = Lock()
         self._closing = False
@@ -77,10 +84,20 @@ class Consumer(Configured[K, V]):
 
     def close(self, *, finished: bool = True) -> None:
         """Commit what is processed (`finished`: all that was handed to this thread), leave the group
-        (static members stay), disconnect. Harmless twice."""
+        (static members stay), disconnect. Harmless twice.
+
+        In a signal handler nothing in hand counts as finished: the signal may have interrupted the work.
+        """
         running = self._running
-        if running is None or self._closing or running.inherited:
+        if running is None or self._closing or running.forked:
             return
+        if running.interrupted:  # the core's thread can go on only when the handler has returned
+            self._closing, self._running = True, None
+            running.dismiss()
+            running.thread.join_at_exit()
+            self._latch.set()
+            return
+        finished = finished and not in_signal_handler()
         processor = self._processor
         if processor is not None:
             asyncio.run_coroutine_threadsafe(processor.stopped(), processor.loop).result()
@@ -107,7 +124,9 @@ class Consumer(Configured[K, V]):
 
     def _alive(self) -> bool:
         running = self._running
-        return running is not None and not self._closing and running.ours() is running
+        if running is not None and running.inherited:
+            running.ours()  # raises
+        return running is not None and not self._closing
 
     def _another_loops(self) -> bool:
         return self._looping not in (None, current_thread())
@@ -129,17 +148,17 @@ class Consumer(Configured[K, V]):
 
     async def _tell(self, what: str, partitions: list[TopicPartition]) -> None:
         """Called on the core's loop."""
-        if self._listener is not None:
-            method = getattr(self._listener, f"on_{what}")
+        method = getattr(self._listener, f"on_{what}", None)
+        if method is not None:
             await self._executor.run(lambda: method(partitions))
 
     # -- records --
 
     def __iter__(self) -> Iterator[Event[K, V]]:
         """All events, for as long as the consumer runs. For one thread; several use `get_many`."""
-        while self._alive():
-            running = self._core()
-            if not self._next(lambda each: each.hand.has_next(), SLICE_MS, loops=True):
+        while (running := self._running) is not None and self._alive():
+            running.check_started()
+            if not self._next(running, lambda each: each.hand.has_next(), SLICE_MS, loops=True):
                 continue
             self._holders.release()  # what was passed over; a loop says itself how far it is
             try:
@@ -156,28 +175,36 @@ class Consumer(Configured[K, V]):
         """What is there, up to `max_records` (max.poll.records); waits up to `timeout_ms` for the
         first. The events of this thread's last call count as processed. Raises `KafkaError`,
         `ClientError`."""
-        limit = self._setup.config.max_poll_records if max_records is None else max_records
-        return self._next(lambda running: running.hand.take(limit), timeout_ms) or []
+        limit = record_limit(max_records) or self._setup.config.max_poll_records
+        return self._next(self._core(), lambda running: running.hand.take(limit), timeout_ms) or []
 
     def get_batch(self, max_records: int | None = None, *, timeout_ms: int = 1_000) -> Batch | None:
         """Records of one partition as columns; None when nothing came in time."""
         use_arrays()
-        return self._next(lambda running: running.hand.take_batch(max_records), timeout_ms)
+        limit = record_limit(max_records)
+        return self._next(self._core(), lambda running: running.hand.take_batch(limit), timeout_ms)
 
     def batches(self) -> Iterator[Batch]:
         """All batches as columns, for as long as the consumer runs."""
-        while self._alive():
-            batch = self.get_batch(timeout_ms=SLICE_MS)
+        use_arrays()
+        while (running := self._running) is not None and self._alive():
+            running.check_started()
+            batch = self._next(running, lambda each: each.hand.take_batch(), SLICE_MS)
             if batch is not None:
                 yield batch
 
     def _next(
-        self, take: Callable[[Running], G], timeout_ms: int, *, loops: bool = False
+        self,
+        running: Running,
+        take: Callable[[Running], G],
+        timeout_ms: int,
+        *,
+        loops: bool = False,
     ) -> G | None:
         """What `take` finds when there is something, None when that takes too long."""
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
-        running = self._core()
+        running.ours()
         with self._lock:
             if self._looping is not None and not self._looping.is_alive():
                 kept = running.hand.give_back()  # its handler may have failed half way
@@ -241,6 +268,7 @@ class Consumer(Configured[K, V]):
             raise RuntimeError("process() runs already")
         plan = Plan(handler, concurrency, order, processes, retry, dead_letter, max_in_flight)
         running = self._core()
+        running.check_started()
         self._holders.release()
         self._looping = None
 
@@ -291,7 +319,7 @@ class Consumer(Configured[K, V]):
         """Read these (topic, partition) without group management. A dict gives start offsets; without
         one a new partition starts at the committed offset, or where auto.offset.reset says.
 
-        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        It ends a subscription. Raises `KafkaError` for an unknown topic or partition.
         """
         wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
         self._call(self._core().assign(wanted))

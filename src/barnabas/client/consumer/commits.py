@@ -76,6 +76,9 @@ class Commits:
 
         async def attempt() -> None:
             self._leases.checked(wanted)
+            self._drop_recreated(wanted)
+            if not wanted:
+                return
             try:
                 await self._attempt(wanted)
             except KafkaError as error:
@@ -84,6 +87,13 @@ class Commits:
 
         if wanted:
             await self._cluster.retrying(attempt)
+
+    def _drop_recreated(self, wanted: dict[TopicPartition, OffsetAndMetadata]) -> None:
+        """An offset of a deleted topic would make the group skip records of its successor."""
+        for name in list(wanted):
+            lease = self._leases.find(name)
+            if lease is not None and self._cluster.metadata.recreated(name[0], lease.topic_id):
+                del wanted[name]
 
     async def _attempt(self, wanted: dict[TopicPartition, OffsetAndMetadata]) -> None:
         member = _OUTSIDE if self.member is None else self.member.core.commits_as

@@ -66,6 +66,12 @@ class ConsumerConfig:
             raise ValueError(f"isolation.level: {self.isolation_level!r}")
         for entry in self.partition_assignment_strategy:
             assignor_of(entry)
+        if self.group_id == "" or self.group_instance_id == "":
+            raise ValueError("group.id and group.instance.id must not be empty: leave them out")
+        if not self.partition_assignment_strategy:
+            raise ValueError("partition.assignment.strategy names no assignor")
+        if min(self.max_poll_records, self.prefetch_bytes) < 1:
+            raise ValueError("max.poll.records and prefetch.bytes must be at least 1")
         if self.heartbeat_interval_ms >= self.session_timeout_ms:
             raise ValueError("heartbeat.interval.ms must be below session.timeout.ms")
 

@@ -57,11 +57,14 @@ class Coordinator:
 
     async def find(self) -> Connection:
         """Find it, and connect. Raises `KafkaError`, `ClientError`; after retriable ones try again."""
+        before = self._connection
         request = FindCoordinatorRequest(key_type=_GROUP, coordinator_keys=[self.group_id])
         answer = await self._cluster.ask(request, FindCoordinatorResponse)
         found = only(answer.coordinators, "FindCoordinator")
         if found.error_code:
             raise KafkaError(error_code(found.error_code), f"group {self.group_id!r}")
+        if self.connection is not None and self._connection is not before:
+            return self.connection  # found by another task meanwhile: keep its requests alive
         self.forget()
         self._address = (found.host, found.port)
         opened = await self._open()
@@ -90,10 +93,9 @@ class Coordinator:
                 connection.close()
         self._connection = self._waiting = None
 
-    async def _ask(
-        self, request: Message, response: type[Response], version: int | None = None
-    ) -> Response:
+    async def _ask(self, request: Message, response: type[Response], at_most: int) -> Response:
         connection = self.connection or await self.find()
+        version = connection.version(type(request), at_most)
         return await connection.request(request, response, version=version)
 
     async def commit(

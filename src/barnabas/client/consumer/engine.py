@@ -74,6 +74,8 @@ class Engine:
         self.ready: deque[Delivery] = deque()
         self.errors: deque[Exception] = deque()
         self.fatal: Exception | None = None
+        self.started = False
+        """Whether `subscribe` or `use` was ever called."""
         self.taken_bytes = 0
         """What the application took of `ready`, ever; only its thread writes it."""
         self._given_bytes = 0
@@ -159,10 +161,11 @@ class Engine:
     async def subscribe(self, topics: Iterable[str], matcher: Matcher | None) -> None:
         """Take part in the group for these topics, or for those that `matcher` accepts."""
         if self._member is None and self.leases.held:
-            raise ValueError("partitions were assigned: call unsubscribe() before subscribe()")
+            await self.unsubscribe()  # what `use` assigned
         self._matcher = matcher
         self._topics = frozenset(topics)
-        await self._look(create=self.config.allow_auto_create_topics)
+        await self.cluster.retrying(lambda: self._look(create=self.config.allow_auto_create_topics))
+        self.started = True
         if self._member is None:
             assert self._coordinator is not None
             self._member = Member(self.cluster, self._new_member(), self._coordinator, self)
@@ -206,10 +209,11 @@ class Engine:
     ) -> None:
         """Read these partitions without group management, from `offsets` where given.
 
-        Raises `KafkaError` for an unknown topic or partition, `ValueError` while subscribed.
+        A subscription ends first. Raises `KafkaError` for an unknown topic or partition.
         """
         if self._member is not None:
-            raise ValueError("this consumer is subscribed: call unsubscribe() before assign()")
+            await self.unsubscribe()
+        self.started = True
         wanted = frozenset(names)
         for topic in sorted({topic for topic, _ in wanted}):
             state = await self.cluster.topic(topic)
@@ -400,13 +404,21 @@ class Engine:
             known = committed.get(lease.name)
             if lease.handed != UNKNOWN:
                 continue  # it was sought meanwhile, and is fetched already
-            lease.move(found[lease.name] if known is None else known.offset)
+            self._move(lease, found[lease.name] if known is None else known.offset)
             if known is not None:
                 lease.committed, lease.leader_epoch = known.offset, known.leader_epoch
                 lease.saved = known
-            self._fetcher.core.add(lease.name, lease.handed, lease.leader_epoch)
-            self._fetcher.core.pause(lease.name, lease.paused)
+            self._fetch_from(lease, lease.handed)
         self.fill()
+
+    def _fetch_from(self, lease: AssignedPartition, offset: int) -> None:
+        self._fetcher.core.add(lease.name, offset, lease.leader_epoch, lease.topic_id)
+        self._fetcher.core.pause(lease.name, lease.paused)
+
+    def _move(self, lease: AssignedPartition, offset: int) -> None:
+        """Set the position, in the topic that has the name now."""
+        lease.move(offset)
+        lease.topic_id = self.cluster.metadata.topic_id(lease.name[0])
 
     async def _begin_later(self, leases: list[AssignedPartition]) -> None:
         """Again and again: where to begin could not be found out."""
@@ -432,9 +444,8 @@ class Engine:
         for lease, offset in leases:
             if offset < 0:
                 raise ValueError(f"offset {offset} of {lease.name[0]}-{lease.name[1]}")
-            lease.move(offset)
-            self._fetcher.core.add(lease.name, offset)
-            self._fetcher.core.pause(lease.name, lease.paused)
+            self._move(lease, offset)
+            self._fetch_from(lease, offset)
         self.fill()
 
     async def pause(self, names: Iterable[TopicPartition], paused: bool) -> None:
@@ -455,8 +466,7 @@ class Engine:
         for lease in leases:
             if lease.token is None or lease.handed == UNKNOWN:
                 continue  # over, or not begun
-            self._fetcher.core.add(lease.name, lease.rewind(), lease.leader_epoch)
-            self._fetcher.core.pause(lease.name, lease.paused)
+            self._fetch_from(lease, lease.rewind())
         self.fill()
 
     def lag(self, name: TopicPartition) -> int | None:
@@ -479,8 +489,8 @@ class Engine:
             for name, offset in found.items():
                 lease = self.leases.held.get(name)
                 if lease is not None and name in core.out_of_range:
-                    lease.move(offset)
-                    core.add(name, offset)
+                    self._move(lease, offset)
+                    core.add(name, offset, topic_id=lease.topic_id)
         except (ClientError, KafkaError) as error:
             self.failed(error)
             await self._clock.sleep(RETRY_MS)
@@ -553,11 +563,12 @@ class Engine:
             self.failed(error)
         if added:
             self._news()
+        now = self._clock.monotonic_ms()  # before the fetcher looks, or a pause could end unseen
         self._fetcher.go_on(added)
         if not self._resetting and self.leases.past(core.out_of_range):
             self._resetting = True
             self._spawn(self._reset())
-        if self._timer is None and core.waiting(self._clock.monotonic_ms()):
+        if self._timer is None and core.waiting(now):
             self._timer = self._clock.call_later(RETRY_MS, self._retry)
 
     def _retry(self) -> None:

@@ -47,6 +47,11 @@ async def next_starts(
         cut = {}
     for (topic, partition), offset in cut.items():
         read = lost[topic, partition].position
+        if lost[topic, partition].recreated:
+            _log.warning(
+                "%s-%d was deleted and created again: reading from its start", topic, partition
+            )
+            continue
         _log.warning(
             "%s-%d was read up to %d and is cut back to %d: what is there now is read",
             topic,
@@ -55,7 +60,15 @@ async def next_starts(
             offset,
         )
     rest = [name for name in lost if name not in cut]
-    return cut | (await starts(cluster, config, rest) if rest else {})
+    found = await starts(cluster, config, rest) if rest else {}
+    for name, offset in found.items():
+        _log.warning(
+            "%s-%d has no offset %d: going on at %d, as auto.offset.reset says",
+            *name,
+            lost[name].position,
+            offset,
+        )
+    return cut | found
 
 
 async def _offsets(

@@ -26,7 +26,7 @@ from barnabas.client.offsets import (
     checked_partitions,
 )
 from barnabas.host import HostPorts, open_ports
-from barnabas.host.background import Lock, LoopThread, at_fork
+from barnabas.host.background import LoopThread, RLock, at_fork, held_by_caller, process_id
 
 _all: set[Running] = set()
 """Those that run. A forked process keeps its copies for good: even to free one would touch what the
@@ -66,7 +66,8 @@ class Running:
 
     def __init__(self, setup: Setup, news: Callable[[], None], listener: Listener) -> None:
         """Start. Raises `CannotConnect`."""
-        self.thread = LoopThread("barnabas-consumer")
+        self.thread = LoopThread("barnabas-consumer", lambda: ClientError("the consumer is closed"))
+        self._lock = RLock()
         self._ports: HostPorts | None = None
         self.inherited = False
         """This is a copy in a forked process: the thread and the sockets are the parent's."""
@@ -79,9 +80,26 @@ class Running:
         self.hand = RecordReader(self.engine, self.soon, decode)
         _all.add(self)
 
+    @property
+    def forked(self) -> bool:
+        """`inherited`, also after a fork in C that ran none of Python's hooks."""
+        return self.inherited or self.thread.pid != process_id()
+
+    @property
+    def interrupted(self) -> bool:
+        """Whether the caller is a signal handler that holds the lock which the core's thread needs."""
+        return held_by_caller(self._lock)
+
+    def check_started(self) -> None:
+        """Raises `RuntimeError` if an endless loop over records could never get one."""
+        if not self.engine.started:
+            raise RuntimeError(
+                "this consumer reads nothing: give it topics, or call subscribe() or assign()"
+            )
+
     def ours(self) -> Running:
         """Itself. Raises `ClientError` in a forked process: what was fetched is the parent's."""
-        if self.inherited:
+        if self.forked:
             raise ClientError(
                 "this consumer belongs to the process that was forked: make a new one"
             )
@@ -101,7 +119,7 @@ class Running:
             setup.config,
             news=news,
             listener=listener,
-            leases=SubscriptionState(Lock()),
+            leases=SubscriptionState(self._lock),
         )
         try:
             await engine.open()
@@ -156,7 +174,10 @@ class Running:
             pattern = what
             await self.engine.subscribe((), lambda name: pattern.fullmatch(name) is not None)
         else:
-            names = [what] if isinstance(what, str) else list(what)
+            names = [what] if isinstance(what, str | bytes) else list(what)
+            if not names:
+                await self.engine.unsubscribe()
+                return
             for name in names:
                 _check_name(name)
             await self.engine.subscribe(names, None)
@@ -215,6 +236,8 @@ class Running:
 
 def _check_name(name: str) -> None:
     """Raises `ValueError` for what no topic can be called: it would be looked for in vain."""
+    if not isinstance(name, str):
+        raise TypeError(f"a topic is a str, not {name!r}; a pattern must be given alone")
     if not re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", name):
         raise ValueError(
             f"{name!r} is no name of a topic; for all topics that match it, give re.compile(...)"

@@ -22,12 +22,28 @@ _BOOLEANS: Final = {"true": True, "false": False}
 
 
 def topics_and_config(
-    what: Sequence[str | re.Pattern[str] | Mapping[str, object]],
+    what: Sequence[object],
 ) -> tuple[list[str] | re.Pattern[str] | None, Mapping[str, object] | None]:
-    """Positional arguments: topics, or one pattern; and a dict of settings."""
-    topics = [each for each in what if isinstance(each, str)]
-    patterns = [each for each in what if isinstance(each, re.Pattern)]
+    """Positional arguments: topics, lists of topics, or one pattern; and a dict of settings.
+
+    Raises `TypeError` for anything else.
+    """
     configs = [each for each in what if isinstance(each, Mapping)]
+    topics: list[str] = []
+    patterns: list[re.Pattern[str]] = []
+    for given in what:
+        if isinstance(given, Mapping):
+            continue
+        several = isinstance(given, Iterable) and not isinstance(given, str | bytes)
+        for each in _items(given) if several else (given,):
+            if isinstance(each, str):
+                topics.append(each)
+            elif isinstance(each, re.Pattern):
+                patterns.append(each)
+            else:
+                raise TypeError(
+                    f"a topic is a str, not {each!r}; to read single partitions, call assign()"
+                )
     if len(configs) > 1 or len(patterns) > 1 or (patterns and topics):
         raise ValueError("give topics, or one pattern; and at most one dict of settings")
     return (patterns[0] if patterns else topics or None), (configs[0] if configs else None)

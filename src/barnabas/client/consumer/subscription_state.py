@@ -13,24 +13,15 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TypeAlias, TypeVar
 
 from barnabas.client.consumer.position_cursor import PositionCursor
+from barnabas.client.errors import CommitRefused as CommitRefused
 from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
 from barnabas.client.offsets import OffsetAndMetadata as OffsetAndMetadata
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.uuids import ZERO
 
 T = TypeVar("T")
 Exclusive: TypeAlias = AbstractContextManager[object]
 UNKNOWN = -1
 """No position yet."""
-
-
-class CommitRefused(KafkaError):
-    """A commit for partitions that are no longer this consumer's: somebody else continues there, at
-    the last offset that was committed in time."""
-
-    def __init__(self, partitions: Iterable[TopicPartition]) -> None:
-        self.partitions = tuple(sorted(partitions))
-        names = ", ".join(f"{topic}-{number}" for topic, number in self.partitions)
-        super().__init__(ErrorCode.ILLEGAL_GENERATION, f"no longer assigned: {names}")
 
 
 class AssignedPartition:
@@ -51,6 +42,7 @@ class AssignedPartition:
         "progress",
         "saved",
         "token",
+        "topic_id",
     )
 
     def __init__(self, name: TopicPartition, lock: Exclusive) -> None:
@@ -74,6 +66,8 @@ class AssignedPartition:
         """The last commit, as a whole."""
         self.leader_epoch = NO_EPOCH
         self.paused = False
+        self.topic_id = ZERO
+        """Of the topic that the offsets are in: a name may be used again."""
 
     @property
     def handed(self) -> int:

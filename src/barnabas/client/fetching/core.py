@@ -20,6 +20,7 @@ from barnabas.records.record import Record, read_payload, read_records
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_response import AbortedTransaction, PartitionData
 from barnabas.wire.primitives import Buffer
+from barnabas.wire.uuids import ZERO
 
 MAX_MARKER_BYTES: Final = 65_536
 PAUSE_MS: Final = 100
@@ -35,6 +36,8 @@ class Lost(NamedTuple):
     position: int
     cut_to: int = -1
     """Where the log goes on without what was read: an election lost it."""
+    recreated: bool = False
+    """The topic was deleted and created again; `cut_to` is 0."""
 
 
 class FetchedRecords(NamedTuple):
@@ -119,6 +122,7 @@ class _Assigned:
         "position",
         "replica",
         "replica_until_ms",
+        "topic_id",
     )
 
     def __init__(self, position: int, epoch: int = NO_EPOCH) -> None:
@@ -135,6 +139,8 @@ class _Assigned:
         self.paused = False
         self.replica = -1
         self.replica_until_ms = 0
+        self.topic_id = ZERO
+        """Of the topic that `position` is in; zero until it is known."""
 
 
 class FetchCore:
@@ -156,14 +162,18 @@ class FetchCore:
         self._assigned = {name: _Assigned(offset) for name, offset in positions.items()}
         self._ready.clear()
 
-    def add(self, name: TopicPartition, position: int, epoch: int = NO_EPOCH) -> None:
+    def add(
+        self, name: TopicPartition, position: int, epoch: int = NO_EPOCH, topic_id: bytes = ZERO
+    ) -> None:
         """Read this partition, too, from this offset; for one that is read: go there.
 
         What was fetched of it is forgotten; whether it is paused is not. `epoch`: of the leader that took
-        the record before, if that is known.
+        the record before, if that is known. `topic_id`: of the topic that the offset is in; by default the
+        one that has the name at the next fetch.
         """
         before = self._assigned.get(name)
         self._assigned[name] = state = _Assigned(position, epoch)
+        state.topic_id = topic_id
         if before is not None:
             state.paused = before.paused
             state.high_watermark = before.high_watermark
@@ -183,6 +193,21 @@ class FetchCore:
             state.paused = paused
             if state.chunk is not None and not paused:
                 self._ready.append(name)
+
+    def same_topic(self, name: TopicPartition, topic_id: bytes, now: int) -> bool:
+        """Whether the position is one in the topic with this id. If not, it is reported as invalid."""
+        state = self._assigned[name]
+        if state.topic_id == ZERO:
+            state.topic_id = topic_id
+        if topic_id in (ZERO, state.topic_id):
+            return True
+        if self._config.reset_out_of_range:
+            self.out_of_range[name] = Lost(state.position, 0, recreated=True)
+        else:
+            state.paused_until_ms = now + PAUSE_MS
+            what = f"{name[0]} was deleted and created again; offset {state.position} is of the old one"
+            self._failures.append(KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, what))
+        return False
 
     def replica(self, name: TopicPartition, now: int) -> int:
         """The node that the leader sent this reader to (KIP-392); -1: read from the leader."""
@@ -275,6 +300,9 @@ class FetchCore:
                 self._refused(name, state, code, now)
             return
         state.moved = False
+        if data.diverging_epoch.end_offset >= state.position:  # all that was read is still there
+            state.epoch = min(data.diverging_epoch.epoch, max(state.epoch - 1, NO_EPOCH))
+            return
         if data.diverging_epoch.end_offset >= 0:
             self._cut_back(name, state, data.diverging_epoch.end_offset, now)
             return
@@ -305,7 +333,7 @@ class FetchCore:
     def _refused(self, name: TopicPartition, state: _Assigned, code: ErrorCode, now: int) -> None:
         state.paused_until_ms = now + PAUSE_MS
         state.replica_until_ms = 0
-        if code.refreshes_metadata:
+        if code.refreshes_metadata or code == ErrorCode.UNKNOWN_LEADER_EPOCH:
             self.stale_topics.add(name[0])
         if not code.retriable:
             self._failures.append(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any
 
+from barnabas.client.background_tasks import BackgroundTasks
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
 from barnabas.client.connection import Connection
@@ -70,7 +70,7 @@ class Fetcher:
         self._clock = cluster.ports.clock
         self.core = FetchCore(self._config)
         self._busy: set[int] = set()
-        self._chores: dict[str, asyncio.Task[None]] = {}
+        self._tasks = BackgroundTasks(self._task_ended)
         self._news = asyncio.Event()
         self._notify = self._news.set if on_news is None else on_news
         self._sessions: dict[int, FetchSession] = {}
@@ -98,10 +98,7 @@ class Fetcher:
             self._next.cancel()
         self.core.assign({})
         self._free_spares()
-        chores = list(self._chores.values())
-        for chore in chores:
-            chore.cancel()
-        await asyncio.gather(*chores, return_exceptions=True)
+        await self._tasks.cancel()
 
     async def assign(self, positions: dict[TopicPartition, int]) -> None:
         """Read these partitions from these offsets. Raises `KafkaError` for an unknown topic."""
@@ -166,7 +163,11 @@ class Fetcher:
         if self._closed:
             return
         now = self._clock.monotonic_ms()
+        recreated = False
         for name, offset in self.core.wanted(now):
+            if not self.core.same_topic(name, self._cluster.metadata.topic_id(name[0]), now):
+                recreated = True
+                continue
             node = self.core.replica(name, now)
             if node not in self._cluster.metadata.nodes:
                 if node >= 0:  # the leader knows more nodes than we do
@@ -180,25 +181,18 @@ class Fetcher:
             self._busy.add(node)
             connection = self._cluster.open_connection(node)
             if connection is None:
-                self._chore(f"connect {node}", partial(self._connect, node, asked))
+                self._tasks.start(f"connect {node}", partial(self._connect, node, asked))
             else:
                 self._send(connection, node, asked)
         if self.core.stale_topics:
-            self._chore("metadata", self._refresh)
+            self._tasks.start("metadata", self._refresh)
+        if recreated:
+            self._notify()
 
-    def _chore(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        if name in self._chores:
-            return
-
-        def done(task: asyncio.Task[None]) -> None:
-            del self._chores[name]
-            if not task.cancelled():
-                task.result()
-                self._notify()
-
-        task = asyncio.ensure_future(work())
-        self._chores[name] = task
-        task.add_done_callback(done)
+    def _task_ended(self, error: BaseException | None) -> None:
+        if isinstance(error, Exception):
+            self.core.fails(error)
+        self._notify()
 
     async def _refresh(self) -> None:
         topics = sorted(self.core.stale_topics)
@@ -213,12 +207,19 @@ class Fetcher:
         await self._clock.sleep(self._cluster.pause_ms(0))
 
     async def _connect(self, node: int, asked: Asked) -> None:
+        """Connect; the next `pump` asks for what is wanted by then."""
         try:
-            connection = await self._cluster.connection(node)
+            await self._cluster.connection(node)
         except ClientError as error:
+            self._tasks.over(f"connect {node}")  # the next `pump` may need another attempt
             self._unreachable(node, asked, error)
+            return
+        self._tasks.over(f"connect {node}")
+        if self._cluster.open_connection(node) is None:
+            self._unreachable(node, asked, "the connection was closed at once")
         else:
-            self._send(connection, node, asked)
+            self._busy.discard(node)
+            self.pump()
 
     def _unreachable(self, node: int, asked: Asked, why: object) -> None:
         self._cluster.troubles.again(_fetch_from(node), why)
@@ -256,7 +257,8 @@ class Fetcher:
         session = self._sessions.get(node)
         if session is None:
             session = self._sessions[node] = FetchSession(enabled=config.sessions)
-        mentioned = session.request(asked, ids)
+        leader_epochs = {name: metadata.leader_epoch(*name) for name in asked}
+        mentioned = session.request(asked, ids, leader_epochs)
         epochs = connection.version(FetchRequest) >= EPOCHS_FROM
         partition_bytes = self.core.partition_bytes
         topics: dict[str, FetchTopic] = {}
@@ -268,6 +270,7 @@ class Fetcher:
             entry.partitions.append(
                 FetchPartition(
                     partition=partition,
+                    current_leader_epoch=leader_epochs[name],
                     fetch_offset=asked[name],
                     last_fetched_epoch=self.core.epoch(name) if epochs else NO_EPOCH,
                     partition_max_bytes=partition_bytes,

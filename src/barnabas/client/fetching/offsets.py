@@ -79,6 +79,11 @@ async def _ask(
     found: dict[TopicPartition, OffsetAt],
 ) -> None:
     request = offsets_request(wanted, read_committed, cluster.config.request_timeout_ms)
+    for topic in request.topics:  # a former leader refuses these instead of answering (KIP-320)
+        for part in topic.partitions:
+            part.current_leader_epoch = cluster.metadata.leader_epoch(
+                topic.name, part.partition_index
+            )
     failure: KafkaError | None = None
     answer = await cluster.ask(request, ListOffsetsResponse, node=node)
     results = offsets_of(answer)

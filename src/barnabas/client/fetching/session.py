@@ -39,16 +39,26 @@ class FetchSession:
         self._enabled = enabled
         self._id = NO_SESSION
         self._epoch = FIRST_EPOCH if enabled else NO_EPOCH
-        self._known: dict[TopicPartition, tuple[int, bytes]] = {}
+        self._known: dict[TopicPartition, tuple[int, bytes, int]] = {}
 
     @property
     def full(self) -> bool:
         """Whether a request names all partitions; then its answer does, too."""
         return self._epoch <= FIRST_EPOCH
 
-    def request(self, asked: Mapping[TopicPartition, int], ids: Mapping[str, bytes]) -> Mentioned:
-        """What the next request mentions. `asked`: offsets; `ids`: the topics' ids."""
-        now = {name: (offset, ids.get(name[0], b"")) for name, offset in asked.items()}
+    def request(
+        self,
+        asked: Mapping[TopicPartition, int],
+        ids: Mapping[str, bytes],
+        epochs: Mapping[TopicPartition, int] | None = None,
+    ) -> Mentioned:
+        """What the next request mentions. `asked`: offsets; `ids`: the topics' ids; `epochs`: the current
+        leader epochs."""
+        leaders = epochs or {}
+        now = {
+            name: (offset, ids.get(name[0], b""), leaders.get(name, -1))
+            for name, offset in asked.items()
+        }
         if self.full:
             self._known = now
             return Mentioned(self._id, self._epoch, list(asked), [])
@@ -57,7 +67,7 @@ class FetchSession:
         # A topic that was created anew is another one.
         forgotten = [
             (name, topic_id)
-            for name, (_, topic_id) in known.items()
+            for name, (_, topic_id, _) in known.items()
             if name not in now or now[name][1] != topic_id
         ]
         self._known = now

@@ -20,6 +20,8 @@ from barnabas.records.record import Headers
 Name = tuple[str, int]
 Piece = tuple[Batch, int, int]
 """Records of one call in one batch: the batch, the index of the first, and how many."""
+SMALL_BATCH_BYTES: Final = 16_384
+"""`too_large` goes no lower than Java's default: other topics should not suffer more."""
 NEVER: Final = 1 << 62
 """Milliseconds."""
 
@@ -40,7 +42,7 @@ class Accumulator:
         waiting: Callable[[str, Sequence[int]], Sequence[int]],
     ) -> None:
         self._config = config
-        self._batch_size = config.batch_size
+        self._batch_size = min(config.batch_size, config.max_request_size)
         self.memory = config.buffer_memory
         self._below = below
         self._begun = begun
@@ -138,7 +140,9 @@ class Accumulator:
         batch.add(key, value, timestamp, headers)
         batch.size += size
         self.buffered_bytes += size
-        if free and partitioner.count > 1:
+        if not free:
+            batch.pinned = True
+        elif partitioner.count > 1:
             partitioner.took(size)
         return batch
 
@@ -240,6 +244,7 @@ class Accumulator:
     def _fill(self, name: Name, rows: Group, at: int, now: int, pieces: list[Piece]) -> None:
         while at < len(rows):
             batch = self._open.get(name) or self._begin(name, now)
+            batch.pinned = True
             took, _ = self._take(batch, rows, at, pieces)
             at += took
             if not took:
@@ -280,6 +285,10 @@ class Accumulator:
         if self._config.compression:
             self.closed += self._open.values()
         self._open.clear()
+
+    def too_large(self, batch: Batch) -> None:
+        """A broker refused a batch for its size: make the next ones smaller."""
+        self._batch_size = min(self._batch_size, max(batch.size // 2, SMALL_BATCH_BYTES))
 
     def released(self, batch: Batch) -> None:
         """The fate of a batch is known: its memory is free."""

@@ -8,11 +8,11 @@ from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import Any
 
-from barnabas.client.cluster import Cluster
+from barnabas.client.cluster import OTHER_LOOP, Cluster
 from barnabas.client.errors import BufferFull, RecordTooLarge
 from barnabas.client.offsets import GroupMetadata, Offsets, group_of
 from barnabas.client.producer.arguments import Configured, K, V
-from barnabas.client.producer.deliveries import Deliveries, Delivery, refused
+from barnabas.client.producer.deliveries import NOWHERE, Deliveries, Delivery
 from barnabas.client.producer.encoding import Encoding, Raw
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
@@ -26,7 +26,10 @@ from barnabas.client.producer.validation import (
     check_topic,
 )
 from barnabas.host import HostPorts, compressing_threads, open_ports
+from barnabas.host.background import process_id, thread_id
 from barnabas.records.record import Headers
+
+_running_loop = asyncio._get_running_loop
 
 
 class Producer(Configured[K, V]):
@@ -37,7 +40,7 @@ class Producer(Configured[K, V]):
             where = await future
 
     Settings have Kafka's names, as a dict (`{"linger.ms": 5}`) or as keyword arguments
-    (`linger_ms=5`), and Kafka's defaults; see docs/python-client.md. Entering connects; leaving
+    (`linger_ms=5`), and Kafka's defaults but for `batch.size`; see docs/python-client.md. Entering connects; leaving
     delivers what is buffered. It belongs to the event loop on which it was started.
     """
 
@@ -46,6 +49,9 @@ class Producer(Configured[K, V]):
         self._cluster: Cluster | None = None
         self._sender: Sender | None = None
         self._encoding: Encoding | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._owner = (0, 0)
+        """The process and thread that started it."""
         self._headers: Headers = ()
         """The last ones that were checked."""
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
@@ -63,6 +69,7 @@ class Producer(Configured[K, V]):
             ports.close()
             raise
         self._ports, self._cluster = ports, cluster
+        self._loop, self._owner = asyncio.get_running_loop(), (process_id(), thread_id())
         self._sender = Sender(cluster, config)
         if encoder is not None:
             self._encoding = Encoding(encoder, self._sender, ports)
@@ -73,6 +80,8 @@ class Producer(Configured[K, V]):
 
         Raises `DeliveryFailed` as `flush` does, after everything is closed.
         """
+        if self._sender is not None:
+            self._running()
         sender, self._sender = self._sender, None
         if sender is None or self._cluster is None or self._ports is None:
             return
@@ -98,6 +107,11 @@ class Producer(Configured[K, V]):
     def _running(self) -> Sender:
         if self._sender is None:
             raise RuntimeError("the producer is not started: use `async with`, or start()")
+        loop = _running_loop()
+        if self._owner != (process_id(), thread_id()) or loop not in (None, self._loop):
+            raise RuntimeError(OTHER_LOOP)
+        if self._loop is not None and self._loop.is_closed():
+            raise RuntimeError(OTHER_LOOP)
         return self._sender
 
     async def _settled(self) -> Sender:
@@ -124,7 +138,9 @@ class Producer(Configured[K, V]):
         or use `send_many`), `TypeError` for anything but bytes and None. What goes wrong
         with the record is raised by the result: `DeliveryFailed`, `KafkaError`, `RecordTooLarge`.
         """
-        sender = self._sender or self._running()
+        sender = self._sender
+        if sender is None or _running_loop() is not self._loop:
+            sender = self._running()
         if type(topic) is not str:
             check_topic(topic)
         if partition is not None:
@@ -150,7 +166,8 @@ class Producer(Configured[K, V]):
         try:
             delivery = sender.try_send(topic, content, name, partition, timestamp_ms, kept)
         except (RecordTooLarge, ValueError) as error:
-            return Delivery(refused(topic, error), 0)
+            delivery = Delivery(NOWHERE, 0)
+            sender.refuse(delivery, topic, error)
         if delivery is None:
             raise BufferFull(
                 "buffer.memory is used up: await room() before more is sent, or use send_many"
@@ -237,7 +254,8 @@ class Producer(Configured[K, V]):
     async def commit_transaction(self) -> None:
         """Deliver everything and commit. Raises what a record failed with: then abort.
 
-        After `RequestTimedOut` and `ConnectionLost` it may have been committed: the abort tells.
+        After a timeout or a lost connection it may have been committed: call it again, or abort,
+        which reports that.
         """
         await transactions_of(await self._settled()).commit()
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.accumulator import Accumulator
 from barnabas.client.producer.batches import Batch
-from barnabas.client.producer.deliveries import Delivery, refused
+from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.rows import OWN_TIME, record_size
 from barnabas.records.record import Headers
 
@@ -31,10 +31,16 @@ class AwaitingMetadata:
     they have got a batch of their own, or of the error.
     """
 
-    def __init__(self, records: Accumulator, failed: Callable[[Exception], None]) -> None:
-        """`failed` hears of each error that records meet here."""
+    def __init__(
+        self,
+        records: Accumulator,
+        failed: Callable[[Exception], None],
+        refuse: Callable[[Delivery, str, Exception], None],
+    ) -> None:
+        """`failed` hears of each error that records meet here; `refuse` fails one record."""
         self._records = records
         self._failed = failed
+        self._refuse = refuse
         self._places: dict[str, tuple[Batch, list[Parked]]] = {}
 
     def places(self) -> list[Batch]:
@@ -60,7 +66,7 @@ class AwaitingMetadata:
             try:
                 self.place(topic, record, now, True)
             except (RecordTooLarge, ValueError) as error:
-                record.delivery.batch = refused(topic, error)
+                self._refuse(record.delivery, topic, error)
         if place is not None:
             place.finish(None)
         return place is not None

@@ -77,6 +77,7 @@ class Batch:
         "packing",
         "partition",
         "parts",
+        "pinned",
         "retry_ms",
         "runs",
         "size",
@@ -90,6 +91,8 @@ class Batch:
     def __init__(self, topic: str, partition: int, now_ms: int, deadline_ms: int) -> None:
         self.topic = topic
         self.partition = partition
+        self.pinned = False
+        """A key or the caller chose the partition for one of its records."""
         self.count = 0
         self.values: list[bytes | None] = []
         self.keys: list[bytes | None] | None = None

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import atexit
 import logging
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from types import TracebackType
 from typing import Any
 
@@ -31,7 +30,9 @@ from barnabas.client.producer.validation import (
     as_time,
     check_topic,
 )
-from barnabas.host.background import Latch, RLock, at_fork
+from barnabas.host.background import Latch, RLock, process_id
+from barnabas.host.lifecycle import ExitHook, in_exit_handler
+from barnabas.wire.errors import KafkaError
 
 _log = logging.getLogger("barnabas.client.producer")
 _producers: set[Producer[Any, Any]] = set()
@@ -54,10 +55,8 @@ class Producer(Configured[K, V]):
     def _begin(self) -> None:
         """Raises `CannotConnect`."""
         self._closed = False
-        self._changing = RLock()
-        """Held while the engine is made or taken away: all threads of a forked process need the same one.
-        A handler of signals may close the producer meanwhile, on the same thread."""
-        self._engine: Engine | None = Engine(self._settings)
+        self._locks: dict[int, AbstractContextManager[object]] = {}
+        self._engine: Engine | None = self._start()
         _producers.add(self)
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
 
@@ -78,8 +77,12 @@ class Producer(Configured[K, V]):
         Raises `DeliveryFailed` as `flush` does, after everything is closed. Ctrl-C ends the wait;
         what is not delivered by then fails.
         """
-        with self._changing:
-            engine, self._engine, self._closed = self._engine, None, True
+        if (engine := self._own_engine()) is not None:
+            engine.check_caller()
+        with self._changing():
+            engine = self._own_engine()
+            _keep_if_inherited(self._engine)
+            self._engine, self._closed = None, True
         _producers.discard(self)
         if engine is None:
             return
@@ -89,13 +92,31 @@ class Producer(Configured[K, V]):
         finally:
             engine.stop()
 
+    def _changing(self) -> AbstractContextManager[object]:
+        """Held while the engine is made or taken away. Each process has its own lock, since a fork may
+        copy a held one; it is reentrant for signal handlers."""
+        return self._locks.setdefault(process_id(), RLock())
+
+    def _own_engine(self) -> Engine | None:
+        """The engine, unless it came through a fork. Servers that fork in C run no `at_fork` hooks."""
+        engine = self._engine
+        return engine if engine is not None and engine.pid == process_id() else None
+
+    def _start(self) -> Engine:
+        engine = Engine(self._settings)
+        engine.exiting = in_exit_handler()
+        _exit_hook.install()
+        return engine
+
     def _running(self) -> Engine:
-        with self._changing:
+        with self._changing():
             if self._closed:
                 raise RuntimeError("the producer is closed")
-            if self._engine is None:
-                self._engine = Engine(self._settings)
-            return self._engine
+            engine = self._own_engine()
+            if engine is None:
+                _keep_if_inherited(self._engine)
+                engine = self._engine = self._start()
+            return engine
 
     def send(
         self,
@@ -114,7 +135,9 @@ class Producer(Configured[K, V]):
         than `max.block.ms`. Raises `TypeError` for anything but bytes and None. What goes wrong with
         the record is raised by the result: `DeliveryFailed`, `KafkaError`, `RecordTooLarge`.
         """
-        engine = self._engine or self._running()
+        engine = self._engine
+        if engine is None or engine.pid != process_id():
+            engine = self._running()
         if type(topic) is not str:
             check_topic(topic)
         if partition is not None:
@@ -135,6 +158,8 @@ class Producer(Configured[K, V]):
         delivery = BlockingDelivery(engine)
         size = record_size(name, content, kept)
         engine.put_record(One(delivery, topic, partition, name, content, timestamp_ms, kept, size))
+        if engine.exiting and not engine.in_callback:
+            engine.run(Sender.flush)
         return delivery
 
     def send_many(
@@ -190,6 +215,8 @@ class Producer(Configured[K, V]):
         many = Many(columns, topic, values, options, BlockingDeliveries(engine), Latch())
         engine.put(many)
         many.latch.wait()
+        if engine.exiting:
+            engine.run(Sender.flush)
         return many.deliveries
 
     def flush(self) -> None:
@@ -246,14 +273,15 @@ class Producer(Configured[K, V]):
         `KafkaError`."""
         return self._running().partitions(topic)
 
-    def _forked(self) -> None:
-        """This is a copy in a child process: the thread and the sockets are the parent's, and whoever
-        held the lock may not be here."""
-        self._changing = RLock()
-        engine, self._engine = self._engine, None
-        if engine is not None:
-            engine.inherited = True
-            _inherited.append(engine)
+    def _finish(self) -> None:
+        """The process is ending. The producer stays open, for exit handlers that run after this one."""
+        engine = self._own_engine()
+        if engine is None or engine.in_callback:
+            return
+        engine.exiting = True
+        if self._settings.producer.transactional_id is not None:
+            engine.run(_abort_if_open)
+        engine.run(Sender.flush)
 
 
 async def _abort_if_open(sender: Sender) -> None:
@@ -262,18 +290,17 @@ async def _abort_if_open(sender: Sender) -> None:
         await transactions.abort()
 
 
-def _forked() -> None:
-    for producer in list(_producers):
-        producer._forked()
+def _keep_if_inherited(engine: Engine | None) -> None:
+    if engine is not None and engine.pid != process_id():
+        _inherited.append(engine)
 
 
-def _close_all() -> None:
+def _finish_all() -> None:
     for producer in list(_producers):
         try:
-            producer.close()
-        except ClientError as error:
+            producer._finish()
+        except (ClientError, KafkaError) as error:
             _log.error("at the end of the program: %s", error)
 
 
-at_fork(_forked)
-atexit.register(_close_all)
+_exit_hook = ExitHook(_finish_all)

@@ -26,7 +26,7 @@ from barnabas.client.producer.deliveries import (
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.settings import ProducerSettings
 from barnabas.host import compressing_threads, open_ports
-from barnabas.host.background import Latch, Lock, LoopThread
+from barnabas.host.background import Latch, LoopThread, RLock, process_id
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
@@ -148,12 +148,19 @@ class Engine:
         self._memory = settings.producer.buffer_memory
         self._queue: deque[Item] = deque()
         self._queued_bytes = 0
-        self._lock = Lock()
+        self._taken_bytes = 0
+        """Of `_queued_bytes`, what has left the queue. The loop's thread counts it without the lock, which
+        a caller may hold while its signal handler waits for that thread."""
+        self._lock = RLock()
         self._awake = self._stopped = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self.inherited = False
-        """This is a copy in a forked process: the thread is not here."""
-        self._thread = LoopThread("barnabas-producer")
+        self.pid = process_id()
+        """In any other process this is a forked copy, without the thread."""
+        self.exiting = False
+        """The program is ending and nothing will flush later: each call delivers its own records."""
+        self._thread = LoopThread(
+            "barnabas-producer", lambda: ClientError("the producer is closed")
+        )
         try:
             self._thread.call(self._start())
         except BaseException:
@@ -174,7 +181,7 @@ class Engine:
 
     def stop(self) -> None:
         """Disconnect, and end the thread. What is not delivered yet fails."""
-        if not self.inherited:
+        if self.pid == process_id():
             try:
                 self._thread.call(self._stop())
             finally:
@@ -202,26 +209,38 @@ class Engine:
     @property
     def full(self) -> bool:
         """Whether records must wait for memory."""
-        return self._queued_bytes + self._sender.buffered_bytes >= self._memory
+        return self._queued_bytes - self._taken_bytes + self._sender.buffered_bytes >= self._memory
 
     def put(self, item: Item) -> None:
         """Queue something to do. Raises `ClientError` in a forked process.
 
         Once the producer is closed it fails at once.
         """
-        if self.inherited:
-            raise ClientError("this belongs to the process that was forked")
+        record = type(item) is One  # then the producer has just checked the process
+        if not record:
+            self._check_process()
         self._queue.append(item)
         if self._stopped:  # looked at behind the append: whoever comes later clears the queue
             self._fail_queued()
             return
-        if not self._awake:
+        if not self._awake or not record:  # a signal may have come between the next two lines
             try:
                 self._awake = True
                 self._thread.soon(self._wake)
+            except RuntimeError:  # closed meanwhile
+                self._fail_queued()
             except BaseException:  # Ctrl-C: the next one wakes the loop
                 self._awake = False
                 raise
+
+    def _check_process(self) -> None:
+        if self.pid != process_id():
+            raise ClientError("this belongs to the process that was forked")
+
+    @property
+    def in_callback(self) -> bool:
+        """Whether the caller is on the producer's own thread."""
+        return self._thread.is_current
 
     def put_record(self, item: One) -> None:
         """Queue a record; its bytes count until the sender has it."""
@@ -253,6 +272,7 @@ class Engine:
 
     def wait(self, pieces: Sequence[Piece], timeout: float | None) -> bool:
         """Wait until the fate of all pieces is known, up to `timeout` seconds; whether it is."""
+        self._check_process()
         try:
             self._thread.call(all_settled(batch for batch, _, _ in pieces), timeout)
         except TimeoutError:
@@ -319,13 +339,12 @@ class Engine:
                 headers=headers,
                 into=delivery,
             )
-        except (ClientError, KafkaError, ValueError) as error:
-            delivery.batch = refused(topic, error)
+        except (ClientError, KafkaError, ValueError, RuntimeError) as error:
+            self._sender.refuse(delivery, topic, error)
         else:
             if taken is None:
                 return False
-        with self._lock:
-            self._queued_bytes -= size
+        self._taken_bytes += size
         return True
 
     async def _work(self, item: Work) -> None:
@@ -353,8 +372,7 @@ class Engine:
     def _fail(self, item: Item, error: Exception) -> None:
         if isinstance(item, One):
             item.delivery.batch = refused(item.topic, error)
-            with self._lock:
-                self._queued_bytes -= item.size
+            self._taken_bytes += item.size
         elif isinstance(item, _Watch):
             Delivery.watch(item.delivery, item.callback, heard=item.heard)
         else:

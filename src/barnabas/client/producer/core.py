@@ -52,6 +52,8 @@ _MAYBE_WRITTEN: Final = frozenset(
 """Answers after which the batch may be in a log all the same. A node that leads no more says so of
 what it has appended and the next leader may have; a wrong address answers the same."""
 
+_TOO_LARGE: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
+"""For the topic's max.message.bytes, or its segment.bytes."""
 _NOWHERE_VALID: Final = frozenset(
     {ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE}
 )
@@ -67,6 +69,7 @@ class _Queue:
         "identity",
         "in_flight",
         "next_sequence",
+        "orphaned",
         "proven",
         "refused",
         "sent",
@@ -85,6 +88,8 @@ class _Queue:
         #: The batch before the oldest one is in no log, so that this one can't be either.
         self.refused = False
         self.start_over = start_over
+        #: The topic was created again, without this partition.
+        self.orphaned = False
 
 
 class ProducerCore:
@@ -163,6 +168,40 @@ class ProducerCore:
         self._queues.clear()
         self._active.clear()
 
+    def has_batches(self, topic: str) -> bool:
+        """Whether records for this topic wait or are in flight."""
+        return any(n[0] == topic and bool(q.sent or q.fresh) for n, q in self._active.items())
+
+    def topic_recreated(self, topic: str, partitions: int) -> None:
+        """The name belongs to a new topic, which knows none of our sequences."""
+        for name, queue in list(self._queues.items()):
+            if name[0] == topic:
+                queue.proven = False
+                queue.orphaned = name[1] >= partitions
+                if queue.orphaned and not (queue.sent or queue.fresh):
+                    del self._queues[name]
+
+    def cluster_replaced(self) -> None:
+        """Another cluster answers at the same address; it may give our producer id to someone else."""
+        if self._config.enable_idempotence and self._transaction is None:
+            self._identity = NOBODY
+            for queue in self._queues.values():
+                queue.start_over = True
+
+    def _relocate(self, name: tuple[str, int], queue: _Queue) -> None:
+        """Move the batches of a partition that is gone to partition 0. Those that a key or the caller
+        bound to it fail: anywhere else they would be out of order."""
+        del self._queues[name], self._active[name]
+        for batch in (*queue.sent, *queue.fresh):
+            if batch.state is BatchState.OPEN:
+                self.records.shut(batch)
+            if batch.root.pinned:
+                what = f"{name[0]} was created again, without partition {name[1]}"
+                self._release(batch, KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, what))
+            else:
+                batch.partition, batch.state, batch.maybe_written = 0, BatchState.READY, False
+                self._begun(batch)
+
     # -- transactions --
 
     @property
@@ -200,6 +239,9 @@ class ProducerCore:
         """
         calls: dict[int, list[Batch]] = {}
         sizes: dict[int, int] = {}
+        for name, queue in list(self._active.items()):
+            if queue.orphaned and not queue.in_flight and self._queues.get(name) is queue:
+                self._relocate(name, queue)
         for name, queue in self._in_turn():
             self._expire(queue, now)
             batch = self._next(queue, now)
@@ -266,7 +308,7 @@ class ProducerCore:
         """
         if queue.sent:
             return False
-        if queue.generation == self._generation:
+        if queue.generation == self._generation or self._identity.producer_id < 0:
             if self._transaction is not None:
                 return False  # a hole in the sequences: the transaction has failed
             producer_id, epoch = self._identity
@@ -352,7 +394,8 @@ class ProducerCore:
             self.stale_topics.add(batch.topic)
         if self._transaction is not None and self._transaction.aborting:
             self._give_up(queue, batch, error)
-        elif code is ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
+        elif code in _TOO_LARGE and batch.count > 1:
+            self.records.too_large(batch)
             self._cut(queue, batch, now)
         elif code in _SEQUENCE_LOST and self._config.enable_idempotence:
             self._sequence_lost(queue, batch, error)

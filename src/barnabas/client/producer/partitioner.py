@@ -81,6 +81,10 @@ BY_MURMUR2: Final = frozenset({"default", "murmur2_random", "murmur2"})
 """Those by which no key is free: not even an empty one."""
 
 
+STICKY_BYTES: Final = 16_384
+"""A slow stream of records without a key moves on after this much, however large a batch may be."""
+
+
 class Partitioner:
     """Chooses partitions of one topic. `below(n)` draws a uniform integer in [0, n).
 
@@ -203,7 +207,7 @@ class Partitioner:
 
     def batch_begins(self) -> int:
         """The sticky partition needs a new batch: the partition in which to begin it."""
-        if self._produced >= self._batch_size:
+        if self._produced >= min(self._batch_size, STICKY_BYTES):
             self._move()
         return self.sticky
 

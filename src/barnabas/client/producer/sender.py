@@ -77,11 +77,18 @@ class Sender:
         self._topics = BackgroundTasks(self._topic_ended)
         """Topics, and new partitions of known ones, that records wait for."""
         self._unsent: dict[int, list[list[Batch]]] = {}
-        self._parking = AwaitingMetadata(self._records, self._fails)
+        self._parking = AwaitingMetadata(self._records, self._fails, self.refuse)
         self._sorting = KeyHashing(self._records, self._config, self._clock.monotonic_ms)
         self._failures = Failures()
         self._fatal: Exception | None = None
         self._closed = False
+        self._cluster_id: str | None = None
+        self._topic_ids: dict[str, bytes] = {}
+        self._unanswered: dict[int, Connection] = {}
+        """With acks=0: the connection over which each node was last sent records."""
+        self._in_doubt: set[int] = set()
+        """With acks=0: nodes that closed it, which is how a broker says that it is not the leader.
+        They get nothing until the metadata is refreshed."""
         self._pumping = False
         """What is sent meanwhile must not call for more that would overtake the rest of it."""
         self.on_batch: Callable[[Batch], None] | None = None
@@ -132,6 +139,13 @@ class Sender:
         return len(state.partitions)
 
     def _learn(self, state: TopicState) -> None:
+        metadata = self._cluster.metadata
+        if self._cluster_id not in (None, metadata.cluster_id):
+            self._core.cluster_replaced()
+        self._cluster_id = metadata.cluster_id
+        if self._topic_ids.get(state.name, state.id) != state.id:
+            self._core.topic_recreated(state.name, len(state.partitions))
+        self._topic_ids[state.name] = state.id
         led = [index for index, each in state.partitions.items() if each.leader >= 0]
         self._records.learn(state.name, len(state.partitions), led)
         self._parking.release(state.name, self._clock.monotonic_ms())
@@ -200,6 +214,8 @@ class Sender:
         batch.finish(error)
         self._fails(error)
         self._settled(batch)
+        if self._transaction is not None and self._transaction.error is None:
+            self._failures.note(batch)  # there is no transaction that would fail
 
     async def _look_up(self, topic: str) -> None:
         limit = self._config.max_block_ms
@@ -404,11 +420,26 @@ class Sender:
     def _send_due(self, now: int) -> None:
         if self._transaction is not None and (lost := self._transaction.lost) is not None:
             self._drop(lost)  # or flush would wait for what never leaves
-        while calls := self._core.drain(self._cluster.metadata.leader, now):
+        for node, connection in list(self._unanswered.items()):
+            if connection.closed:
+                del self._unanswered[node]
+                self._in_doubt.add(node)
+                self._core.stale_topics.update(self._records.topics)
+        leader = self._confirmed_leader if self._in_doubt else self._cluster.metadata.leader
+        while calls := self._core.drain(leader, now):
             for node, batches in calls.items():
                 self._dispatch(node, batches)
             if self._config.acks:
                 break  # an answer will ask for what is next
+
+    def _confirmed_leader(self, topic: str, partition: int) -> int:
+        node = self._cluster.metadata.leader(topic, partition)
+        return -1 if node in self._in_doubt else node
+
+    def _send(self, connection: Connection, node: int, batches: list[Batch]) -> None:
+        if not self._config.acks:
+            self._unanswered[node] = connection
+        self._requests.send(connection, node, batches)
 
     def _chore_ended(self, error: BaseException | None) -> None:
         if error is not None:
@@ -461,8 +492,16 @@ class Sender:
     async def _refresh(self) -> None:
         topics = sorted(self._core.stale_topics)
         self._core.stale_topics.clear()
+        in_doubt = set(self._in_doubt)
+        # A deleted topic is created again only for records that wait for it.
+        waiting = [topic for topic in topics if self._core.has_batches(topic)]
+        idle = [topic for topic in topics if topic not in waiting]
         try:
-            await self._cluster.refresh(topics)
+            if waiting:
+                await self._cluster.refresh(waiting, create=True)
+            if idle:
+                await self._cluster.refresh(idle)
+            self._in_doubt -= in_doubt
         except (ClientError, KafkaError):
             self._core.stale_topics.update(topics)
         for topic in topics:
@@ -477,7 +516,7 @@ class Sender:
         if node in self._unsent:  # behind what waits for the connection
             self._unsent[node].append(batches)
         elif connection is not None:
-            self._requests.send(connection, node, batches)
+            self._send(connection, node, batches)
         else:
             self._unsent[node] = [batches]
             self._chores.start(f"connect {node}", partial(self._connect, node))
@@ -495,6 +534,6 @@ class Sender:
                 if isinstance(connection, ClientError):
                     self._requests.not_sent(node, batches, connection)
                 else:
-                    self._requests.send(connection, node, batches)
+                    self._send(connection, node, batches)
         finally:
             self._pumping = False

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
 from typing import Any, Final, NamedTuple
 
-from barnabas.client import unsupported_configs
+from barnabas.client import librdkafka_names, unsupported_configs
 from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.producer.encoding import Encoder
@@ -111,7 +111,7 @@ PRODUCER: Final = {
     "delivery.timeout.ms": _Setting("producer", "delivery_timeout_ms", _NATURAL),
     "max.in.flight.requests.per.connection": _Setting("producer", "max_in_flight", _POSITIVE),
     "max.request.size": _Setting("producer", "max_request_size", _NATURAL),
-    "buffer.memory": _Setting("producer", "buffer_memory", _number(0, 1 << 62)),
+    "buffer.memory": _Setting("producer", "buffer_memory", _number(1, 1 << 62)),
     "max.block.ms": _Setting("producer", "max_block_ms", _NATURAL),
     "transactional.id": _Setting("producer", "transactional_id", _text),
     "transaction.timeout.ms": _Setting("producer", "transaction_timeout_ms", _POSITIVE),
@@ -163,6 +163,11 @@ def producer_settings(
         and producer.get("retries", 1) > 0
         and producer.get("max_in_flight", 1) <= 5,
     )
+    if not {"message.timeout.ms", "message_timeout_ms"}.isdisjoint([*(config or ()), *options]):
+        # librdkafka lets it be shorter than a request may take
+        left = producer["delivery_timeout_ms"] - producer.get("linger_ms", _DEFAULTS.linger_ms)
+        most = client.get("request_timeout_ms", _CLIENT_DEFAULTS.request_timeout_ms)
+        client["request_timeout_ms"] = max(min(left, most), 1)
     _reconcile_times(client, producer)
     encoder = Encoder(**serializers) if any(serializers.values()) else None
     return ProducerSettings(addresses, ClientConfig(**client), ProducerConfig(**producer), encoder)
@@ -193,7 +198,12 @@ def named(
     """
     if isinstance(config, str):
         raise TypeError(f"settings have names: bootstrap_servers={config!r}")
-    names = {name.replace(".", "_"): name for name in (*known, *beside)}
+    if config is not None and not isinstance(config, Mapping):
+        raise TypeError(f"settings are a dict or keyword arguments, not a {type(config).__name__}")
+    ours = tuple(known)
+    names = {
+        name.replace(".", "_"): name for name in (*librdkafka_names.names_for(ours), *ours, *beside)
+    }
     dotted = set(names.values())
     found: dict[str, object] = {}
     for name, value in (config or {}).items():
@@ -201,14 +211,15 @@ def named(
             raise ValueError(_unknown(name, dotted))
         found[name] = value
     for option, value in options.items():
-        if option not in names:
+        name = names.get(option, option)  # `**{"linger.ms": 5}` is as good as `linger_ms=5`
+        if name not in dotted:
             raise ValueError(_unknown(option, names))
-        if names[option] in found:
-            raise ValueError(f"{names[option]} is given twice")
-        found[names[option]] = value
-    return unsupported_configs.settled(found, beside)
+        if name in found:
+            raise ValueError(f"{name} is given twice")
+        found[name] = value
+    return unsupported_configs.settled(librdkafka_names.translated(found), beside)
 
 
 def _unknown(name: str, known: Iterable[str]) -> str:
-    near = get_close_matches(name, list(known), n=1)
+    near = get_close_matches(str(name), list(known), n=1)
     return f"unknown setting {name!r}" + (f"; did you mean {near[0]!r}?" if near else "")

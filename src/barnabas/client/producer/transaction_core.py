@@ -57,6 +57,10 @@ class TransactionCore:
         self.aborting = False
         self.undecided = False
         """A commit was on its way when its caller stopped waiting: it may have come through."""
+        self.commit_timed_out = False
+        """EndTxn got no final answer in time: the commit may be repeated."""
+        self.committed = False
+        """An abort found the transaction committed, and has not reported that yet."""
         self._known: set[Name] = set()
         self._asked: set[Name] = set()
 
@@ -75,6 +79,7 @@ class TransactionCore:
         self.state = State.READY
         self.error = None
         self.started = self.aborting = self.undecided = False
+        self.commit_timed_out = self.committed = False
         self._known.clear()
         self._asked.clear()
 
@@ -86,14 +91,19 @@ class TransactionCore:
 
     def commit(self) -> None:
         """It shall be committed. Raises as `require`."""
-        self.require(State.OPEN)
+        if self.state is State.FAILED and self.commit_timed_out:
+            self.error = None
+        else:
+            self.require(State.OPEN)
         self.state = State.ENDING
+        self.commit_timed_out = False
 
     def abort(self) -> None:
         """It shall be aborted. Raises as `require`."""
         self.require(State.OPEN, State.FAILED)
         self.state = State.ENDING
         self.aborting = True
+        self.commit_timed_out = False
         self.error = None
 
     def interrupted(self, error: Exception) -> None:

@@ -114,12 +114,19 @@ class Transactions:
             self._state.require(State.ENDING)
             self._state.undecided = True
             await self._end(committed=True)
+        except (KafkaError, ClientError) as error:
+            passing = isinstance(error, ClientError) or error.code.retriable
+            self._state.commit_timed_out = passing and self._state.undecided
+            raise
         except asyncio.CancelledError:
             self._state.interrupted(ClientError("the commit was cancelled"))
             raise
 
     async def abort(self) -> None:
-        """Drop what was not sent, and make what was sent invisible. Raises `AlreadyCommitted`."""
+        """Drop what was not sent, and make what was sent invisible. Raises `AlreadyCommitted`.
+
+        After a timeout it may be called again.
+        """
         self._state.abort()
         error = ClientError("the transaction was aborted")
         self._drop(error)
@@ -129,6 +136,9 @@ class Transactions:
             await self._end(committed=False)
         except asyncio.CancelledError:
             self._state.interrupted(ClientError("the abort was cancelled"))
+            raise
+        except Exception as failure:  # the abort may be repeated
+            self._state.interrupted(failure)
             raise
 
     async def finish(self) -> None:
@@ -207,7 +217,7 @@ class Transactions:
     async def _end(self, *, committed: bool) -> None:
         state = self._state
         identity = self._core.identity
-        outcome = committed
+        bumped = False
         if state.started:
 
             async def ask(node: Connection, committed: bool) -> EndTxnResponse:
@@ -226,13 +236,16 @@ class Transactions:
                 return answer, outcome
 
             answer, outcome = await self._asking(_TRANSACTION, self._id, attempt)
+            # It has ended: a repeated abort must not send EndTxn with an epoch that is over.
+            state.started, state.committed, bumped = False, outcome, state.implicit
             if state.implicit and answer.producer_id >= 0:
                 self._core.restart(answer.producer_id, answer.producer_epoch)
-        if not committed and not (state.implicit and state.started):
+        if not committed and not bumped:
             # Sequences of dropped batches are lost: the next epoch begins them anew (KIP-360).
             await self._identify(*identity)
+        too_late = state.committed and not committed
         state.ready()
-        if outcome is not committed:
+        if too_late:
             raise AlreadyCommitted("it is too late to abort the transaction: it has been committed")
 
     async def _add_partitions(self, node: Connection, names: Iterable[Name]) -> None:
@@ -250,9 +263,15 @@ class Transactions:
         )
         version = min(node.version(AddPartitionsToTxnRequest), _LAST_EXPLICIT_ADD)
         answer = await node.request(request, AddPartitionsToTxnResponse, version=version)
+        skipped = False
         for result in answer.results_by_topic_v3_and_below:
             for part in result.results_by_partition:
-                _check(part.partition_error_code, f"{result.name}-{part.partition_index}")
+                if part.partition_error_code == ErrorCode.OPERATION_NOT_ATTEMPTED:
+                    skipped = True  # another partition's error is the cause
+                else:
+                    _check(part.partition_error_code, f"{result.name}-{part.partition_index}")
+        if skipped:
+            raise KafkaError(ErrorCode.OPERATION_NOT_ATTEMPTED, "AddPartitionsToTxn")
 
     async def _add_group(self, node: Connection, group_id: str) -> None:
         request = AddOffsetsToTxnRequest(self._id, *self._core.identity, group_id)

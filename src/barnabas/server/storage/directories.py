@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -10,12 +11,14 @@ from barnabas.config.broker import BrokerConfig
 from barnabas.log import names
 from barnabas.log.checkpoints import read_file, replace_file
 from barnabas.log.directory import (
+    MAX_PROPERTIES_BYTES,
     BadDirectory,
     LogDirectory,
     MetaProperties,
     Unformatted,
     reserved_id,
 )
+from barnabas.log.errors import LogDamaged
 from barnabas.metadata.bootstrap import bootstrap_records, decode_bootstrap, encode_bootstrap
 from barnabas.ports import Clock, Disk, Random
 from barnabas.wire import uuids
@@ -66,6 +69,8 @@ def open_directories(
     if metadata is None:
         metadata = LogDirectory(disk, config.metadata_log_dir)
     directories = Directories(logs, metadata, "")
+    for directory in directories.all:
+        refuse_zookeeper_directory(directory)
     try:
         for directory in directories.all:
             _try(directory, _lock, needed=directory is metadata)
@@ -182,6 +187,29 @@ def _need_empty(directory: LogDirectory) -> None:
                 f"{directory.path} holds {name}, and no meta.properties that says whose it is. Put "
                 "that file back, or choose an empty directory."
             )
+
+
+def refuse_zookeeper_directory(directory: LogDirectory) -> None:
+    """Raises `BadDirectory`, before anything is written, for a `meta.properties` of version 0.
+
+    The topics of such a directory are listed in ZooKeeper, so all its partitions would count as strays.
+    """
+    try:
+        data = read_file(
+            directory.disk, f"{directory.path}/{names.META_PROPERTIES}", MAX_PROPERTIES_BYTES
+        )
+    except (LogDamaged, OSError):
+        return  # `read_meta` reports it
+    if (
+        data
+        and re.search(rb"(?m)^\s*broker\.id\s*=", data)
+        and not re.search(rb"(?m)^\s*version\s*=\s*[1-9]", data)
+    ):
+        raise BadDirectory(
+            f"{directory.path} belongs to a Kafka broker that ran with ZooKeeper (meta.properties "
+            "version 0). Nothing in it was changed. Migrate that cluster to KRaft first, or choose "
+            "an empty directory."
+        )
 
 
 def _lock(directory: LogDirectory) -> None:

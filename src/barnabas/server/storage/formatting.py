@@ -19,6 +19,7 @@ from barnabas.server.storage.directories import (
     format_directory,
     metadata_log_files,
     new_id,
+    refuse_zookeeper_directory,
 )
 from barnabas.wire import uuids
 from barnabas.wire.message import Message
@@ -112,6 +113,8 @@ def format_node(
     """
     paths = sorted({*config.log_dirs, config.metadata_log_dir})
     directories = [LogDirectory(disk, path) for path in paths]
+    for directory in directories:
+        refuse_zookeeper_directory(directory)
     try:
         for directory in directories:
             directory.lock()

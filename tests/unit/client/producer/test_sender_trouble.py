@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import ClientError, DeliveryFailed
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.sender import Sender
 from barnabas.wire.errors import KafkaError
@@ -105,7 +105,8 @@ def test_each_record_for_a_partition_that_there_is_not_hears_of_it() -> None:
                 with pytest.raises(ValueError, match="partitions 0 to 0, not 9"):
                     async with asyncio.timeout(60):
                         await far
-            await sender.flush()
+            with pytest.raises(DeliveryFailed, match="3 records were not delivered"):
+                await sender.flush()  # nobody has looked at their results
             for each in again:
                 assert each is not None
                 assert isinstance(each.exception(), ValueError)

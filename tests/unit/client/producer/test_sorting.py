@@ -18,7 +18,7 @@ from tests.unit.client.test_faces import play
 
 PARTITIONS = 3
 LINGER_MS = 1_000
-PATIENT = ProducerConfig(linger_ms=LINGER_MS, max_request_size=20_000)
+PATIENT = ProducerConfig(linger_ms=LINGER_MS, max_request_size=20_000, batch_size=16_384)
 
 
 def took(sender: Sender, key: bytes, value: bytes = b"v") -> Delivery:
