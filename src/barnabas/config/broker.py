@@ -9,7 +9,7 @@ from . import definitions, dynamic, own
 from .checks import problems, start_problems
 from .endpoints import Endpoint, parse_endpoints, protocol_map
 from .keys import ConfigKey
-from .values import ConfigError, Value, default, listen_address, read, voter
+from .values import ConfigError, Value, default, host_port, listen_address, read, voter
 
 _REQUIRED = tuple(key.name for key in definitions.BROKER.values() if key.required)
 _MINUTE_MS = 60_000
@@ -236,6 +236,18 @@ class BrokerConfig:
         """Static voters: id to (host, port); empty with a dynamic quorum."""
         found = map(voter, self.get_list("controller.quorum.voters"))
         return {number: (host, port) for number, host, port in found}
+
+    @property
+    def is_own_bootstrap_server(self) -> bool:
+        """Whether `controller.quorum.bootstrap.servers` names this node's listener and no other."""
+        servers = self.get_list("controller.quorum.bootstrap.servers")
+        found = host_port(servers[0]) if len(servers) == 1 else None
+        return found is not None and any(
+            each.name in self.controller_listener_names
+            and found[1] in (0, each.port)
+            and found[0] in (each.host, "localhost", "127.0.0.1", "::1")
+            for each in (*self.listeners, *(self.advertised_listeners or ()))
+        )
 
     @property
     def ack_mode(self) -> str:

@@ -133,6 +133,15 @@ class Node:
         return self._broker is not None
 
     @property
+    def waits_for_others(self) -> bool:
+        """Whether its start has reached the steps that depend on other nodes."""
+        broker = self._broker
+        starting = self.stage is Stage.STARTING
+        return (
+            starting and broker is not None and not (broker.sole_voter and broker.metadata.active)
+        )
+
+    @property
     def listeners(self) -> list[ListenerContext]:
         """The open listeners, those of the controller included."""
         return [] if self._listeners is None else self._listeners.opened

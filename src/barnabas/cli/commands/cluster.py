@@ -2,23 +2,40 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from typing import NamedTuple
+
 import click
 
+from barnabas.cli.cluster_state import (
+    all_topics,
+    is_silent,
+    lag,
+    partition_state,
+    quorum_or_reason,
+    some,
+    with_fenced,
+)
+from barnabas.cli.commands.cluster_rebalance import elect_leaders, rebalance
+from barnabas.cli.commands.cluster_up import command as up
+from barnabas.cli.commands.cluster_voters import add_controller, remove_controller
 from barnabas.cli.commands.features import command as features
 from barnabas.cli.options import bootstrap_option, examples, format_address, output_option
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import ClusterDescription, QuorumDescription, QuorumReplica
+from barnabas.client.admin.topic_pages import TopicDescription
 from barnabas.wire import uuids
 
 
 @click.group("cluster")
 def command() -> None:
-    """Describe the cluster, its metadata quorum and its features; unregister brokers."""
+    """Start a local cluster; describe, rebalance, grow and shrink any cluster."""
 
 
-command.add_command(features)
+for each in (up, rebalance, elect_leaders, add_controller, remove_controller, features):
+    command.add_command(each)
 
 
 @command.command(
@@ -27,45 +44,95 @@ command.add_command(features)
 @bootstrap_option
 @output_option
 def describe(bootstrap: str, output: str) -> None:
-    """Print the cluster's id, its brokers, and its finalised features."""
+    """Print the cluster's id, brokers, partitions in trouble, quorum and features."""
 
-    async def work(admin: Admin) -> tuple[ClusterDescription, dict[str, int]]:
+    async def work(admin: Admin) -> _Overview:
         described = await admin.describe_features()
-        levels = {each.name: each.level for each in described.features.values() if each.level}
-        return await admin.describe_cluster(), levels
+        return _Overview(
+            await with_fenced(admin),
+            {each.name: each.level for each in described.features.values() if each.level},
+            await all_topics(admin),
+            await quorum_or_reason(admin),
+        )
 
-    description, features = with_admin(bootstrap, work)
+    found = with_admin(bootstrap, work)
     if output != "table":
-        emit(_plain(description, features), output)
+        emit(_plain(found), output)
         return
-    click.echo(f"Cluster id: {description.cluster_id}")
-    click.echo("")
+    click.echo(f"Cluster id: {found.cluster.cluster_id}\n")
+    partitions = [each for topic in found.topics for each in topic.partitions]
+    replicas = Counter(broker for each in partitions for broker in each.replicas)
+    leaders = Counter(each.leader for each in partitions)
     table(
-        ["BROKER", "ADDRESS", "RACK", "CONTROLLER"],
+        ["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS", "CONTROLLER"],
         [
             (
                 b.id,
                 format_address(b.host, b.port),
                 b.rack,
-                "*" if b.id == description.controller else "",
+                "fenced" if b.fenced else "up",
+                replicas[b.id],
+                leaders[b.id],
+                "*" if b.id == found.controller else "",
             )
-            for b in description.brokers
+            for b in found.cluster.brokers
         ],
-        right=["BROKER"],
+        right=["BROKER", "REPLICAS", "LEADERS"],
     )
+    state = partition_state(found.topics)
+    click.echo(f"\nPartitions:       {state.total}")
+    for title, names in (
+        ("Offline:", state.offline),
+        ("Under-replicated:", state.under_replicated),
+    ):
+        click.echo(f"{title:17} {len(names)}{f' ({some(names)})' if names else ''}")
+    if found.quorum is not None:
+        click.echo(f"Quorum:           {_quorum_line(found.quorum)}")
     click.echo("")
-    table(["FEATURE", "LEVEL"], sorted(features.items()), right=["LEVEL"])
+    table(["FEATURE", "LEVEL"], sorted(found.features.items()), right=["LEVEL"])
 
 
-def _plain(description: ClusterDescription, features: dict[str, int]) -> dict[str, object]:
+class _Overview(NamedTuple):
+    cluster: ClusterDescription
+    features: dict[str, int]
+    topics: list[TopicDescription]
+    quorum: QuorumDescription | str | None
+
+    @property
+    def controller(self) -> int:
+        if isinstance(self.quorum, QuorumDescription):
+            return self.quorum.leader
+        return self.cluster.controller if self.quorum is None else -1
+
+
+def _quorum_line(quorum: QuorumDescription | str) -> str:
+    if isinstance(quorum, str):
+        return f"{quorum} Start a majority of the controllers; the rest may be out of date."
+    followers = [
+        f"voter {each.id} {'unreachable, ' if is_silent(quorum, each) else ''}lag {lag(quorum, each)}"
+        for each in quorum.replicas
+        if each.role == "follower"
+    ]
+    return "; ".join([f"leader {quorum.leader}", *followers])
+
+
+def _plain(found: _Overview) -> dict[str, object]:
+    state, quorum = partition_state(found.topics), found.quorum
+    brokers = found.cluster.brokers
     return {
-        "cluster_id": description.cluster_id,
-        "controller": description.controller,
+        "cluster_id": found.cluster.cluster_id,
+        "controller": found.controller,
         "brokers": [
             {"id": b.id, "host": b.host, "port": b.port, "rack": b.rack}
-            for b in description.brokers
+            for b in brokers
+            if not b.fenced
         ],
-        "features": dict(sorted(features.items())),
+        "fenced_brokers": [b.id for b in brokers if b.fenced],
+        "partitions": state.total,
+        "offline_partitions": state.offline,
+        "under_replicated_partitions": state.under_replicated,
+        "quorum": _plain_quorum(quorum) if isinstance(quorum, QuorumDescription) else None,
+        "features": dict(sorted(found.features.items())),
     }
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from pathlib import Path
 
 import click
 
@@ -16,10 +17,10 @@ from barnabas.cli.properties_file import load_properties
 from barnabas.config import support
 from barnabas.config.broker import BrokerConfig
 from barnabas.host import new_event_loop, open_ports
+from barnabas.host.random_ import HostRandom
 from barnabas.log.directory import BadDirectory
 from barnabas.metadata.features import METADATA_VERSION
 from barnabas.metadata.releases import formatted_levels, release_level, release_name
-from barnabas.ports import Random
 from barnabas.server.storage.formatting import (
     Formatted,
     Plan,
@@ -34,6 +35,7 @@ from barnabas.wire.messages.voters_record import VotersRecord
     "format",
     epilog=examples(
         "barnabas format --config server.properties --standalone --cluster-id $(barnabas random-uuid)",
+        "barnabas format --config server.properties --cluster-id $ID --no-initial-controllers",
         "barnabas format --data /var/lib/barnabas --standalone --release-version 4.2",
         "barnabas format --config server.properties --feature share.version=0 --ignore-formatted",
     ),
@@ -59,8 +61,15 @@ from barnabas.wire.messages.voters_record import VotersRecord
 @click.option(
     "--initial-controllers",
     "-I",
-    metavar="ID@HOST:PORT:DIRECTORY",
-    help="A dynamic quorum of this node, with everything said.",
+    metavar="ID@HOST:PORT:DIRECTORY,...",
+    help="A dynamic quorum of these voters; give every one of them the same list.",
+)
+@click.option(
+    "--no-initial-controllers",
+    "-N",
+    "joining",
+    is_flag=True,
+    help="This node joins a dynamic quorum that exists.",
 )
 def command(
     config: str | None,
@@ -71,35 +80,71 @@ def command(
     features: tuple[str, ...],
     alone: bool,
     initial_controllers: str | None,
+    joining: bool,
 ) -> None:
     """Format the directories of a node before its first start, as Kafka's storage tool does.
 
-    A node formats empty directories itself when it starts, for a new cluster of this release with a
-    static quorum. Say --standalone for a dynamic one, whose voters stand in the metadata log
-    (kraft.version 1). With controller.quorum.voters in the configuration the quorum is static.
+    A single node formats empty directories itself when it starts. The nodes of a cluster are
+    formatted with one --cluster-id. With controller.quorum.voters in the configuration the quorum is
+    static. Otherwise the voters stand in the metadata log (kraft.version 1): name the first ones with
+    --standalone or --initial-controllers.
     """
     node = _config(config, data)
     levels = _levels(release, features, dynamic=not node.quorum_voters)
-    if node.quorum_voters and (alone or initial_controllers is not None):
+    choices = [alone, initial_controllers is not None, joining]
+    if node.quorum_voters and any(choices):
         raise Failure(
             "controller.quorum.voters makes the quorum a static one.",
             Exit.USAGE,
             "Take it out of the configuration, or leave --standalone and --initial-controllers.",
         )
-    if alone and initial_controllers is not None:
-        raise Failure("Give --standalone or --initial-controllers, not both.", Exit.USAGE)
+    if sum(choices) > 1:
+        raise Failure(
+            "Give one of --standalone, --initial-controllers and --no-initial-controllers, not both.",
+            Exit.USAGE,
+        )
+    voters = _voters(node, alone, initial_controllers, joining)
+    several = len(voters.voters if voters else node.quorum_voters) != 1
+    shared = several or "controller" not in node.process_roles
+    if (
+        cluster_id is None
+        and shared
+        and not Path(node.metadata_log_dir, "meta.properties").exists()
+    ):
+        raise Failure(
+            "All nodes of a cluster need the same --cluster-id.",
+            Exit.USAGE,
+            "Make one with `barnabas random-uuid`; `barnabas cluster describe` shows that of a "
+            "running cluster.",
+        )
+    cluster_id = format_directories(
+        node, cluster_id, levels, voters, ignore_formatted=ignore_formatted, on_formatted=_tell
+    )
+    click.echo(f"Cluster id: {cluster_id}")
+    note(f"metadata.version {release_name(levels[METADATA_VERSION])}")
+
+
+def format_directories(
+    config: BrokerConfig,
+    cluster_id: str | None,
+    levels: Mapping[str, int],
+    voters: VotersRecord | None = None,
+    *,
+    ignore_formatted: bool,
+    on_formatted: Callable[[Formatted], None] = lambda _: None,
+) -> str:
+    """Format a node's directories on this machine; returns the cluster id. Raises `Failure`."""
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         ports = open_ports(runner.get_loop())
         try:
-            voters = _voters(node, alone, initial_controllers, ports.random)
-            cluster_id = format_node(
-                node,
+            return format_node(
+                config,
                 Plan(cluster_id, levels, voters),
                 ports.disk,
                 ports.clock,
                 ports.random,
                 ignore_formatted=ignore_formatted,
-                on_formatted=_tell,
+                on_formatted=on_formatted,
             )
         except BadDirectory as error:
             raise Failure(str(error), Exit.FAILED, _HINT) from None
@@ -109,8 +154,6 @@ def command(
             raise Failure(f"Cannot format {error.filename}: {error.strerror}.") from None
         finally:
             ports.close()
-    click.echo(f"Cluster id: {cluster_id}")
-    note(f"metadata.version {release_name(levels[METADATA_VERSION])}")
 
 
 _HINT = "--ignore-formatted leaves formatted directories of the same cluster and node alone."
@@ -140,26 +183,36 @@ def _levels(release: str | None, features: tuple[str, ...], *, dynamic: bool) ->
 
 
 def _voters(
-    config: BrokerConfig, alone: bool, initial: str | None, random: Random
+    config: BrokerConfig, alone: bool, initial: str | None, joining: bool
 ) -> VotersRecord | None:
-    if config.quorum_voters:
+    """The first voters of a dynamic quorum; None for a static one, and for a node that joins."""
+    is_controller = "controller" in config.process_roles
+    if (alone or initial is not None) and not is_controller:
+        raise Failure(
+            "A node without the role controller cannot be a voter.",
+            Exit.USAGE,
+            "Leave --standalone and --initial-controllers out.",
+        )
+    if config.quorum_voters or joining or not is_controller:
         return None
+    if alone:
+        return standalone(config, HostRandom())
     if initial is None:
-        if not alone:
-            raise Failure(
-                "Who votes is not said: controller.quorum.voters is not set.",
-                Exit.USAGE,
-                "Give --standalone for a quorum of this node.",
-            )
-        return standalone(config, random)
+        raise Failure(
+            "Who votes is not said: controller.quorum.voters is not set.",
+            Exit.USAGE,
+            "Give --standalone for a quorum of this node, --initial-controllers for one of several, "
+            "or --no-initial-controllers to join one.",
+        )
     try:
         voters = parse_voters(initial, config.controller_listener_names[0])
     except ValueError as error:
         raise Failure(f"--initial-controllers: {error}.", Exit.USAGE) from None
-    if [voter.voter_id for voter in voters.voters] != [config.node_id]:
+    if config.node_id not in [voter.voter_id for voter in voters.voters]:
         raise Failure(
-            "--initial-controllers: a quorum of others than this one node is not built yet.",
-            Exit.CANNOT_START,
+            f"--initial-controllers does not name this node, {config.node_id}.",
+            Exit.USAGE,
+            "Add it, or give --no-initial-controllers and make it a voter later.",
         )
     return voters
 

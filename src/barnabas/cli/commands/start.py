@@ -97,9 +97,10 @@ def command(
     log_format: str,
     log_level: str,
 ) -> None:
-    """Start a node: broker and controller in one process.
+    """Start a node: broker and controller in one process, or as --config says.
 
-    An empty data directory is formatted. Ctrl-C or SIGTERM stop the node cleanly. Events go to
+    A single node formats an empty data directory; for a cluster see `barnabas cluster up` and
+    `barnabas format`. Ctrl-C or SIGTERM stop the node cleanly. Events go to
     stderr, what the node tells about itself to stdout.
     """
     logs.set_up(log_format, log_level)
@@ -212,8 +213,19 @@ async def _serve(
 ) -> None:
     from barnabas.host.memory import settle
 
+    starting = asyncio.ensure_future(node.start())
+    stopped = asyncio.ensure_future(stop.wait())
+    await asyncio.wait({starting, stopped}, return_when=asyncio.FIRST_COMPLETED)
+    stopped.cancel()
+    if not starting.done():
+        # A node of a cluster may wait for the others for ever. Any other start is let finish.
+        while not (starting.done() or node.waits_for_others):
+            await asyncio.wait({starting}, timeout=0.05)
+        if starting.cancel():
+            await asyncio.wait({starting})
+            return
     try:
-        await node.start()
+        starting.result()
     except Exception as error:
         from barnabas.cli.start_failures import cannot_start
 
@@ -245,7 +257,7 @@ async def _until_stopped(node: Node, stop: asyncio.Event) -> None:
         )
 
 
-def _program(called: str) -> str:
+def program_name(called: str) -> str:
     """What to type for this program: its name alone where the shell finds it by that."""
     place, name = os.path.split(called)
     if name != "barnabas":
@@ -279,7 +291,12 @@ def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
     monitor = ""
     if node.monitor_address is not None:
         monitor = f"\n  metrics     http://{format_address(*node.monitor_address)}/metrics"
-    program = _program(sys.argv[0])
+    program = program_name(sys.argv[0])
+    if "broker" not in config.process_roles:
+        return (
+            f"Barnabas {__version__} is controller {config.node_id} of cluster {node.cluster_id}, "
+            f"on {address}{monitor}\n\nCtrl-C stops the node."
+        )
     return f"""\
 {click.style(f"Barnabas {__version__}", bold=True)} listens on {click.style(address, bold=True)}
   data        {directories}

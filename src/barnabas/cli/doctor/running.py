@@ -6,10 +6,19 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from barnabas.cli.cluster_state import (
+    all_topics,
+    is_silent,
+    lag,
+    partition_state,
+    quorum_or_reason,
+    some,
+    with_fenced,
+)
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
 from barnabas.cli.options import format_address
 from barnabas.client.admin.api import Admin
-from barnabas.client.admin.cluster import BrokerDescription
+from barnabas.client.admin.cluster import BrokerDescription, QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ConfigSource, ResourceType
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.storage import LogDirDescription
@@ -19,6 +28,7 @@ from barnabas.host.preflight import reach
 from barnabas.server.storage.disk_space import low_mark
 
 _GIB = 1 << 30
+QUORUM_LAG = 1_000
 
 
 class Seen(NamedTuple):
@@ -35,6 +45,8 @@ class Seen(NamedTuple):
     """What could not be asked."""
     reached: str
     """The address at which it answered."""
+    fenced: Sequence[BrokerDescription] = ()
+    quorum: QuorumDescription | str | None = None
 
 
 async def look_at_cluster(cluster: Cluster) -> Seen:
@@ -63,17 +75,18 @@ async def look_at_cluster(cluster: Cluster) -> Seen:
             directories = [each for some in described_dirs.values() for each in some]
         except AdminError as failure:
             refused.append(f"log directories: {failure}")
-    topics = await admin.describe_topics(await admin.list_topics(list_internal=True))
     return Seen(
         described.cluster_id,
         described.controller,
         described.brokers,
         unreachable,
-        list(topics.values()),
+        await all_topics(admin),
         directories,
         configs,
         refused,
         format_address(seed.host, seed.port),
+        [each for each in (await with_fenced(admin)).brokers if each.fenced],
+        await quorum_or_reason(admin),
     )
 
 
@@ -98,7 +111,16 @@ def judge_cluster(seen: Seen) -> Iterator[Finding]:
                 else f"Set advertised.listeners (--advertise) of broker {broker.id} to what clients "
                 "can resolve and reach.",
             )
-    yield from _topics(seen.topics)
+    for broker in seen.fenced:
+        yield warning(
+            "cluster",
+            f"Broker {broker.id} at {format_address(broker.host, broker.port)} is down or cut off.",
+            f"Start it; if it is gone for good, `barnabas cluster rebalance --drain {broker.id} "
+            f"--execute` and `barnabas cluster unregister {broker.id}`.",
+        )
+    if seen.quorum is not None:
+        yield from _quorum(seen.quorum)
+    yield from _topics(seen)
     for directory in seen.directories:
         yield from _directory(directory)
     for number, entries in seen.configs.items():
@@ -107,29 +129,54 @@ def judge_cluster(seen: Seen) -> Iterator[Finding]:
         yield note("cluster", f"could not be asked for {text}")
 
 
-def _topics(topics: Sequence[TopicDescription]) -> Iterator[Finding]:
-    partitions = [(t.name, p) for t in topics for p in t.partitions]
-    leaderless = [f"{name}-{p.partition}" for name, p in partitions if p.leader < 0]
-    under = [f"{name}-{p.partition}" for name, p in partitions if len(p.isr) < len(p.replicas)]
-    if leaderless:
+def _topics(seen: Seen) -> Iterator[Finding]:
+    state = partition_state(seen.topics)
+    if state.offline:
         yield error(
             "partitions",
-            f"{len(leaderless)} without a leader: {_some(leaderless)}.",
-            "Start the brokers that hold them, or repair their log directories.",
+            f"{len(state.offline)} without a leader: {some(state.offline)}.",
+            "Start the brokers that hold them, or repair their log directories. If those are lost, "
+            "`barnabas cluster elect-leaders --unclean` goes on with what the others have.",
         )
-    if under:
+    if state.under_replicated:
         yield warning(
             "partitions",
-            f"{len(under)} with a replica that is not in sync: {_some(under)}.",
+            f"{len(state.under_replicated)} with a replica that is not in sync: "
+            f"{some(state.under_replicated)}.",
             "Look whether a broker is down or behind.",
         )
-    if not leaderless and not under:
-        yield ok("partitions", f"{len(partitions)} in {len(topics)} topics, all led and in sync")
+    if not state.offline and not state.under_replicated:
+        yield ok("partitions", f"{state.total} in {len(seen.topics)} topics, all led and in sync")
+    single = [t.name for t in seen.topics if any(len(p.replicas) == 1 for p in t.partitions)]
+    if single and len(seen.brokers) > 1:
+        yield warning(
+            "partitions",
+            f"{len(single)} topics have one replica and stop with their broker: {some(single)}.",
+            f"barnabas cluster rebalance --replication-factor {min(3, len(seen.brokers))} --execute",
+        )
 
 
-def _some(names: Sequence[str]) -> str:
-    shown = ", ".join(names[:5])
-    return shown if len(names) <= 5 else f"{shown}, …"
+def _quorum(quorum: QuorumDescription | str) -> Iterator[Finding]:
+    if isinstance(quorum, str):
+        yield error("quorum", quorum, "Start a majority of the controllers.")
+        return
+    voters = [each for each in quorum.replicas if each.role != "observer"]
+    for voter in voters:
+        where = "".join(f" at {format_address(h, p)}" for _, h, p in voter.endpoints[:1])
+        behind = lag(quorum, voter)
+        if is_silent(quorum, voter):
+            yield warning(
+                "quorum",
+                f"Voter {voter.id}{where} is unreachable, {behind} records behind.",
+                f"Start it, or replace it after `barnabas cluster remove-controller {voter.id}`.",
+            )
+        elif behind > QUORUM_LAG:
+            text = f"Voter {voter.id}{where} is {behind} records behind."
+            yield warning("quorum", text, "Look at its disk and its network.")
+    most = max(lag(quorum, voter) for voter in voters)
+    yield ok("quorum", f"leader {quorum.leader} of {len(voters)} voters, largest lag {most}")
+    if len(voters) < 3 and len(quorum.replicas) > 1:
+        yield note("quorum", "with fewer than three voters, no controller may fail")
 
 
 def _directory(directory: LogDirDescription) -> Iterator[Finding]:
@@ -167,7 +214,7 @@ def _configs(broker: int, entries: Sequence[ConfigEntry]) -> Iterator[Finding]:
         yield note(
             "configuration",
             f"broker {broker} has configs that were set at run time and outdo its file: "
-            f"{_some(changed)}",
+            f"{some(changed)}",
         )
 
 

@@ -199,6 +199,37 @@ class Admin(BlockingAdmin):
         """As `barnabas.Admin.unregister_broker`."""
         self._call(lambda admin: admin.unregister_broker(broker_id, timeout_ms=timeout_ms))
 
+    def add_raft_voter(
+        self,
+        voter_id: int,
+        directory_id: bytes,
+        endpoints: Iterable[tuple[str, str, int]],
+        *,
+        cluster_id: str | None = None,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """As `barnabas.Admin.add_raft_voter`."""
+        self._call(
+            lambda admin: admin.add_raft_voter(
+                voter_id, directory_id, endpoints, cluster_id=cluster_id, timeout_ms=timeout_ms
+            )
+        )
+
+    def remove_raft_voter(
+        self,
+        voter_id: int,
+        directory_id: bytes,
+        *,
+        cluster_id: str | None = None,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """As `barnabas.Admin.remove_raft_voter`."""
+        self._call(
+            lambda admin: admin.remove_raft_voter(
+                voter_id, directory_id, cluster_id=cluster_id, timeout_ms=timeout_ms
+            )
+        )
+
     def list_consumer_group_offsets(
         self,
         groups: Mapping[str, Iterable[TopicPartition] | None] | Iterable[str],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 
@@ -14,6 +14,8 @@ from barnabas.client.admin.routes import broker, controller
 from barnabas.client.errors import only
 from barnabas.security.operations import Operation
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages.add_raft_voter_request import AddRaftVoterRequest, Listener
+from barnabas.wire.messages.add_raft_voter_response import AddRaftVoterResponse
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 from barnabas.wire.messages.describe_cluster_request import DescribeClusterRequest
@@ -24,12 +26,16 @@ from barnabas.wire.messages.describe_quorum_request import (
     TopicData,
 )
 from barnabas.wire.messages.describe_quorum_response import DescribeQuorumResponse, ReplicaState
+from barnabas.wire.messages.remove_raft_voter_request import RemoveRaftVoterRequest
+from barnabas.wire.messages.remove_raft_voter_response import RemoveRaftVoterResponse
 from barnabas.wire.messages.unregister_broker_request import UnregisterBrokerRequest
 from barnabas.wire.messages.unregister_broker_response import UnregisterBrokerResponse
 from barnabas.wire.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from barnabas.wire.messages.update_features_response import UpdateFeaturesResponse
 
 METADATA_TOPIC = "__cluster_metadata"
+VOTER_CHANGE_MS = 20_000
+"""How long the controller may take over a new voter: less than a broker waits when it forwards."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +219,51 @@ class ClusterCalls(Area):
             check(answer.error_code, answer.error_message)
 
         retried = CONTROL | {ErrorCode.REQUEST_TIMED_OUT}
+        await self._calls().one(ask, route=controller, retried=retried, timeout_ms=timeout_ms)
+
+    async def add_raft_voter(
+        self,
+        voter_id: int,
+        directory_id: bytes,
+        endpoints: Iterable[tuple[str, str, int]],
+        *,
+        cluster_id: str | None = None,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """Make a controller that follows the metadata log a voter (KIP-853).
+
+        `endpoints`: listener name, host and port of its controller listeners. Raises `KafkaError`,
+        DUPLICATE_VOTER among others.
+        """
+        listeners = [Listener(*each) for each in endpoints]
+
+        async def ask(attempt: Attempt) -> None:
+            patience_ms = min(attempt.timeout_ms, VOTER_CHANGE_MS)
+            request = AddRaftVoterRequest(
+                cluster_id, patience_ms, voter_id, directory_id, listeners
+            )
+            answer = await attempt.ask(request, AddRaftVoterResponse)
+            check(answer.error_code, answer.error_message)
+
+        retried = CONTROL | {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        await self._calls().one(ask, route=controller, retried=retried, timeout_ms=timeout_ms)
+
+    async def remove_raft_voter(
+        self,
+        voter_id: int,
+        directory_id: bytes,
+        *,
+        cluster_id: str | None = None,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """Take a controller out of the voters. Raises `KafkaError`, VOTER_NOT_FOUND among others."""
+
+        async def ask(attempt: Attempt) -> None:
+            request = RemoveRaftVoterRequest(cluster_id, voter_id, directory_id)
+            answer = await attempt.ask(request, RemoveRaftVoterResponse)
+            check(answer.error_code, answer.error_message)
+
+        retried = CONTROL | {ErrorCode.NOT_LEADER_OR_FOLLOWER}
         await self._calls().one(ask, route=controller, retried=retried, timeout_ms=timeout_ms)
 
 

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from barnabas.server.node import Node
 
+#: Committed records that a ready node may still have to apply: it follows in slices.
+MAX_METADATA_LAG = 10_000
+
 
 class Stage(IntEnum):
     """Where a node is in its life, in Kafka's numbers."""
@@ -23,6 +26,7 @@ class Check(NamedTuple):
     name: str
     ok: bool
     text: str
+    warns: bool = False
 
 
 def readiness(node: Node) -> list[Check]:
@@ -35,6 +39,7 @@ def readiness(node: Node) -> list[Check]:
         Check("stage", node.stage is Stage.RUNNING, node.stage.name.lower()),
         *_registered(node),
         *_metadata(node),
+        *_cluster(node),
         *_directories(node),
     ]
     if node.failed is not None and node.failed.done():
@@ -44,11 +49,16 @@ def readiness(node: Node) -> list[Check]:
 
 def page(checks: list[Check]) -> bytes:
     """The conditions as text, a line each."""
-    lines = [f"{'ok  ' if check.ok else 'FAIL'} {check.name}: {check.text}\n" for check in checks]
-    return "".join(lines).encode()
+    return "".join(f"{_mark(check)} {check.name}: {check.text}\n" for check in checks).encode()
+
+
+def _mark(check: Check) -> str:
+    return "FAIL" if not check.ok else "WARN" if check.warns else "ok  "
 
 
 def _registered(node: Node) -> list[Check]:
+    if "broker" not in node.config.process_roles:
+        return []
     metadata = node.metadata
     broker = None if metadata is None else metadata.image.cluster.brokers.get(node.config.node_id)
     if broker is None or broker.epoch != node.broker_epoch:
@@ -66,9 +76,25 @@ def _metadata(node: Node) -> list[Check]:
         return [Check("metadata", False, "no leader of the quorum is known")]
     behind = metadata.high_watermark - 1 - metadata.image.provenance.offset
     place = f"applied up to offset {metadata.image.provenance.offset}"
-    if behind > 0:
+    if behind > MAX_METADATA_LAG:
         return [Check("metadata", False, f"{place}, {behind} records behind")]
-    return [Check("metadata", True, f"{place}, all that is committed")]
+    rest = f"{behind} records behind" if behind > 0 else "all that is committed"
+    return [Check("metadata", True, f"{place}, {rest}")]
+
+
+def _cluster(node: Node) -> list[Check]:
+    """The state of the whole cluster. It is shown, and makes no node unready: an orchestrator would
+    take the healthy nodes out of service when another one fails."""
+    metadata = node.metadata
+    if metadata is None or len(metadata.image.cluster.brokers) < 2:
+        return []
+    partitions = [p for t in metadata.image.topics.by_id.values() for p in t.partitions.values()]
+    offline = sum(each.leader < 0 for each in partitions)
+    under = sum(len(each.isr) < len(each.replicas) for each in partitions)
+    behind = max(0, metadata.end_offset - metadata.high_watermark)
+    quorum = f"{metadata.state}, leader {metadata.leader_id}, {behind} records not yet committed"
+    text = f"{len(partitions)} in the cluster, {offline} offline, {under} under-replicated"
+    return [Check("quorum", True, quorum), Check("partitions", True, text, bool(offline or under))]
 
 
 def _directories(node: Node) -> list[Check]:

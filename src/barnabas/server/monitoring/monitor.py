@@ -78,8 +78,9 @@ class Monitor:
             yield from storage.writer(node.manager, self._ports.executor, now_ms)
         if node.serves:
             broker = node.broker
-            yield from cluster.quorum(broker.metadata, broker.node_id, clock.wall_ms())
+            yield from cluster.quorum(broker.metadata, clock.wall_ms())
             yield from cluster.controller(broker.image)
+            yield from cluster.controller_events(broker.controller_role)
             yield from cluster.replicas(broker)
             yield from coordinators.coordinators(broker.coordinators, now_ms)
             yield from traffic.topics(broker.topic_counters)

@@ -155,6 +155,11 @@ def _format(
             f"{metadata.path} has a metadata log and no meta.properties: it is not empty, and not "
             "formatted. Where formatting was interrupted, do it again with `barnabas format`."
         )
+    if not metas and wanted is None and not _is_whole_quorum(config):
+        raise BadDirectory(
+            f"{metadata.path} is not formatted, and this node belongs to a cluster of several: run "
+            "`barnabas format` with the cluster's --cluster-id (or --standalone, for its first node)."
+        )
     if not metas:
         for directory in usable:
             _need_empty(directory)
@@ -177,6 +182,13 @@ def _format(
             given = MetaProperties(cluster_id, config.node_id, new_id(random.bytes))
             _try(directory, partial(_give_id, given), needed=needed)
     return cluster_id
+
+
+def _is_whole_quorum(config: BrokerConfig) -> bool:
+    """Whether the configuration makes this node the only voter, so that it may found a cluster."""
+    if config.quorum_voters:
+        return config.quorum_voters.keys() == {config.node_id}
+    return config.is_own_bootstrap_server
 
 
 def _need_empty(directory: LogDirectory) -> None:

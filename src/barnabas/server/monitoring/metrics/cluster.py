@@ -10,21 +10,22 @@ from barnabas.metadata.image.configs import TOPIC
 from barnabas.metadata.image.partition import NO_LEADER
 from barnabas.replication.metadata_log import MetadataLog
 from barnabas.server.broker import Broker
+from barnabas.server.controller.controller import Controller
 from barnabas.server.monitoring.metrics.exposition import gauge, head
 
 MIN_ISR = "min.insync.replicas"
 
 
-def quorum(metadata: MetadataLog, node_id: int, now_ms: int) -> Iterator[str]:
+def quorum(metadata: MetadataLog, now_ms: int) -> Iterator[str]:
     """The KRaft quorum as this node sees it; `now_ms` is of the wall clock."""
     name = "kafka_server_raft_metrics"
-    state = "leader" if metadata.leader_id == node_id else "follower"
     yield head(f"{name}_current_state_info", "gauge", "The state of this member, as a label.")
-    yield f'{name}_current_state_info{{state="{state}"}} 1\n'
+    yield f'{name}_current_state_info{{state="{metadata.state}"}} 1\n'
     yield gauge(f"{name}_current_leader", "Id of the leader, or -1.", metadata.leader_id)
     yield gauge(f"{name}_current_epoch", "Epoch of the quorum.", metadata.leader_epoch)
     yield gauge(f"{name}_high_watermark", "End of what is committed.", metadata.high_watermark)
     yield gauge(f"{name}_log_end_offset", "End of the metadata log.", metadata.end_offset)
+    yield gauge(f"{name}_number_of_voters", "Voters of the quorum.", len(metadata.voters.voters))
     applied = metadata.image.provenance
     lag = max(0, now_ms - applied.timestamp_ms)
     name = "kafka_server_broker_metadata_metrics"
@@ -35,7 +36,7 @@ def quorum(metadata: MetadataLog, node_id: int, now_ms: int) -> Iterator[str]:
     )
     yield gauge(f"{name}_last_applied_record_lag_ms", f"{about}: its age.", lag)
     name = "kafka_controller_kafkacontroller"
-    active = metadata.leader_id == node_id
+    active = metadata.active
     yield gauge(f"{name}_activecontrollercount", "1 on the active controller.", int(active))
     yield gauge(f"{name}_lastappliedrecordoffset", f"{about}: offset.", applied.offset)
     yield gauge(
@@ -67,6 +68,28 @@ def controller(image: MetadataImage) -> Iterator[str]:
         "Partitions that are not led by their first replica.",
         imbalanced,
     )
+
+
+def controller_events(role: Controller) -> Iterator[str]:
+    """What this node's controller has done and seen since it started."""
+    name = "kafka_controller_kafkacontroller"
+    yield gauge(
+        f"{name}_timedoutbrokerheartbeatcount",
+        "Brokers fenced because their session ran out.",
+        role.timed_out_heartbeats,
+    )
+    yield gauge(
+        f"{name}_newactivecontrollerscount",
+        "Active controllers that this node has seen.",
+        role.new_active_controllers,
+    )
+    for metric, text, count in (
+        ("uncleanleaderelections", "Leaders elected from outside the ISR.", role.unclean_elections),
+        ("electionfromeligibleleaderreplicas", "Leaders elected from the ELR.", role.elr_elections),
+    ):
+        full = f"kafka_controller_controllerstats_{metric}_total"
+        yield head(full, "counter", text)
+        yield f"{full} {count}\n"
 
 
 def replicas(broker: Broker) -> Iterator[str]:

@@ -1,0 +1,154 @@
+"""Plans which replicas move where, so that brokers hold and lead equal shares. Pure.
+
+Replicas stay where they are unless that is uneven. A move never makes a partition span fewer racks.
+Partitions count as equal, whatever their size.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
+from typing import TypeAlias
+
+TopicPartition: TypeAlias = tuple[str, int]
+Assignment: TypeAlias = Mapping[TopicPartition, Sequence[int]]
+
+#: Partitions among which the best one for a change of leader is chosen.
+CANDIDATES = 64
+
+
+def plan(
+    current: Assignment, racks: Mapping[int, str | None], factor: int | None = None
+) -> dict[TopicPartition, list[int]]:
+    """The replicas of every partition afterwards, the preferred leader first.
+
+    `racks` has the brokers that are to hold replicas; those of any other broker move away. `factor`
+    is the replication factor of all partitions; None keeps each one's. Raises ValueError with a
+    sentence when there are too few brokers.
+    """
+    planner = _Planner(current, racks)
+    for key in sorted(current):
+        wanted = factor or len(current[key])
+        if wanted > len(racks):
+            raise ValueError(
+                f"{key[0]} needs {wanted} replicas, and {len(racks)} brokers would hold them."
+            )
+        planner.resize(key, wanted)
+    planner.even_out_replicas()
+    _even_out_leaders(planner.replicas, racks.keys())
+    return planner.replicas
+
+
+class _Planner:
+    def __init__(self, current: Assignment, racks: Mapping[int, str | None]) -> None:
+        self.replicas: dict[TopicPartition, list[int]] = {key: [] for key in sorted(current)}
+        self._racks = racks
+        self._load = dict.fromkeys(sorted(racks), 0)
+        #: By topic and broker: the partitions that it holds.
+        self._held: dict[str, dict[int, dict[TopicPartition, None]]] = defaultdict(
+            lambda: {broker: {} for broker in self._load}
+        )
+        for key, replicas in self.replicas.items():
+            for broker in current[key]:
+                if broker in racks:
+                    self._add(key, broker, len(replicas))
+
+    def _add(self, key: TopicPartition, broker: int, position: int) -> None:
+        self.replicas[key].insert(position, broker)
+        self._held[key[0]][broker][key] = None
+        self._load[broker] += 1
+
+    def _remove(self, key: TopicPartition, broker: int) -> None:
+        self.replicas[key].remove(broker)
+        del self._held[key[0]][broker][key]
+        self._load[broker] -= 1
+
+    def _in_rack(self, key: TopicPartition, broker: int) -> int:
+        return sum(self._racks[other] == self._racks[broker] for other in self.replicas[key])
+
+    def resize(self, key: TopicPartition, wanted: int) -> None:
+        replicas, held = self.replicas[key], self._held[key[0]]
+
+        def burden(broker: int) -> tuple[int, int, int]:
+            return self._in_rack(key, broker), len(held[broker]), self._load[broker]
+
+        while len(replicas) > wanted:
+            self._remove(key, max(reversed(replicas), key=burden))
+        while len(replicas) < wanted:
+            self._add(key, min((b for b in self._load if b not in replicas), key=burden), wanted)
+
+    def even_out_replicas(self) -> None:
+        """Within each topic, then over all topics; every move lowers a sum of squares, so it ends."""
+        moved = True
+        while moved:
+            moved = False
+            for topic in self._held:
+                while self._move_one(topic):
+                    moved = True
+
+    def _move_one(self, topic: str) -> bool:
+        held, load = self._held[topic], self._load
+        order = sorted(load, key=lambda broker: (len(held[broker]), load[broker]))
+        for source in reversed(order):
+            for target in order:
+                surplus = len(held[source]) - len(held[target])
+                if surplus < 1:
+                    break
+                if surplus > 1 or load[source] - load[target] > 1:
+                    key = next((k for k in held[source] if self._may_move(k, source, target)), None)
+                    if key is not None:
+                        position = self.replicas[key].index(source)
+                        self._remove(key, source)
+                        self._add(key, target, position)
+                        return True
+        return False
+
+    def _may_move(self, key: TopicPartition, source: int, target: int) -> bool:
+        if target in self.replicas[key]:
+            return False
+        same_rack = self._racks[source] == self._racks[target]
+        return same_rack or self._in_rack(key, target) < self._in_rack(key, source)
+
+
+def _even_out_leaders(replicas: dict[TopicPartition, list[int]], brokers: Collection[int]) -> None:
+    """Reorder replicas until no chain of changes leads from a broker to one with two leaders less."""
+    leads = Counter(each[0] for each in replicas.values())
+    by_topic = Counter((key[0], each[0]) for key, each in replicas.items())
+    #: By leader and follower: the partitions.
+    edges: dict[tuple[int, int], dict[TopicPartition, None]] = defaultdict(dict)
+    for key, each in replicas.items():
+        for follower in each[1:]:
+            edges[each[0], follower][key] = None
+
+    def hand_over(source: int, target: int) -> None:
+        key = max(
+            islice(edges[source, target], CANDIDATES),
+            key=lambda k: by_topic[k[0], source] - by_topic[k[0], target],
+        )
+        each = replicas[key]
+        for follower in each[1:]:
+            del edges[source, follower][key]
+        each.remove(target)
+        each.insert(0, target)
+        for follower in each[1:]:
+            edges[target, follower][key] = None
+        for broker, change in ((source, -1), (target, 1)):
+            leads[broker] += change
+            by_topic[key[0], broker] += change
+
+    def chain(start: int) -> list[int] | None:
+        paths, seen = deque([[start]]), {start}
+        while paths:
+            path = paths.popleft()
+            if leads[start] - leads[path[-1]] > 1:
+                return path
+            for broker in sorted(brokers, key=leads.__getitem__):
+                if broker not in seen and edges[path[-1], broker]:
+                    seen.add(broker)
+                    paths.append([*path, broker])
+        return None
+
+    while path := next(filter(None, map(chain, sorted(brokers, key=lambda b: -leads[b]))), None):
+        for at in range(len(path) - 1, 0, -1):
+            hand_over(path[at - 1], path[at])
