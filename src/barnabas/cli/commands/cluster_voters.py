@@ -86,5 +86,5 @@ async def _need_dynamic(admin: Admin) -> None:
     if feature is None or feature.level < 1:
         raise Failure(
             "The voters of this cluster are fixed by its configuration.",
-            hint=f"Make them changeable: barnabas cluster features upgrade --feature {KRAFT_VERSION}=1",
+            hint=f"Make them changeable: barnabas cluster features upgrade {KRAFT_VERSION}=1",
         )

@@ -11,9 +11,10 @@ import click
 from barnabas import __version__
 from barnabas.cli.doctor import configuration, machine
 from barnabas.cli.doctor.findings import Finding, Level, error
+from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit
 from barnabas.cli.node_config import DEFAULT_DATA, StartOptions, node_properties
-from barnabas.cli.options import examples, output_option, parse_pairs
+from barnabas.cli.options import examples, output_option, parse_pairs, settings_options
 from barnabas.cli.output import emit
 from barnabas.cli.properties_file import load_properties
 from barnabas.cli.session import with_cluster
@@ -48,6 +49,7 @@ _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERROR
     help="Look at a running cluster instead, as its clients see it.",
 )
 @click.option("--all", "everything", is_flag=True, help="Say what is well, too.")
+@settings_options
 @output_option
 def command(
     config: str | None,
@@ -137,7 +139,7 @@ def _print(findings: list[Finding], worst: Level, output: str, everything: bool)
     shown = [f for f in findings if everything or f.level > Level.OK]
     for finding in sorted(shown, key=lambda each: -each.level):
         level = click.style(f"{finding.level.name.lower():7}", fg=_COLOURS[finding.level])
-        click.echo(f"{level}  {finding.area}: {finding.text}")
+        click.echo(f"{level}  {finding.area}: {printable(finding.text)}")
         if finding.fix:
             click.echo(f"         {finding.fix}")
     well = sum(finding.level is Level.OK for finding in findings)
