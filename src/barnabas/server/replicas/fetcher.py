@@ -1,0 +1,479 @@
+"""`ReplicaFetcher`: copies the partitions that one broker leads, over one fetch session.
+
+The fetch offset tells the leader what this replica holds. So the next request leaves only when the
+last response is safe here: synced, or written if the topic is in page-cache mode. A request names
+only the partitions that changed, so idle ones cost nothing.
+
+A partition that cannot be fetched for the moment (an error, a truncation, a throttle) is paused: it
+leaves the session, and the others go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from barnabas.client.errors import ClientError
+from barnabas.log.errors import StorageError
+from barnabas.log.follower import Overlap, append_fetched, truncation_offset
+from barnabas.log.retention import raise_log_start
+from barnabas.records.errors import CorruptRecord
+from barnabas.server.replicas.fetch_sessions import INITIAL_EPOCH, NO_SESSION, next_epoch
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages.fetch_request import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    ForgottenTopic,
+    ReplicaState,
+)
+from barnabas.wire.messages.fetch_response import FetchResponse, PartitionData
+from barnabas.wire.messages.list_offsets_request import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
+from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
+
+if TYPE_CHECKING:
+    from barnabas.client.internode import Peer
+    from barnabas.ports import Buffer
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.replicas.replica_manager import ReplicaManager
+
+log = logging.getLogger("barnabas.server")
+
+TOPIC_IDS_FROM: Final = 13
+REPLICA_STATE_FROM: Final = 15
+LATEST: Final = -1
+EARLIEST: Final = -2
+#: The first pause after an error. It doubles up to `replica.fetch.backoff.ms`: after an election
+#: the leader is usually only milliseconds behind in the metadata.
+FIRST_BACKOFF_MS: Final = 10
+#: A throttled partition looks at the rate again after so long at most.
+THROTTLE_CHECK_MS: Final = 500
+NO_DEADLINE: Final = 2**62
+#: Errors that go away when both brokers have the same metadata.
+_EXPECTED: Final = frozenset(
+    {
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.INCONSISTENT_TOPIC_ID,
+    }
+)
+
+Key = tuple[bytes, int]
+"""Topic id and partition."""
+
+
+class Followed:
+    """One partition, for as long as its leader epoch lasts."""
+
+    __slots__ = ("backoff_ms", "epoch", "failure", "hosted", "key", "log_start", "paused", "sent")
+
+    def __init__(self, hosted: HostedPartition) -> None:
+        self.hosted = hosted
+        self.key: Key = (hosted.topic_id, hosted.index)
+        self.epoch = hosted.replica.leader_epoch
+        #: The log start to report: one that survives a crash.
+        self.log_start = hosted.log.log_start_offset
+        self.paused = False
+        #: The leader's session has this partition in this epoch, so its answers apply.
+        self.sent = False
+        self.backoff_ms = 0
+        #: Why it makes no progress, if that needs an operator. Logged once.
+        self.failure: str | None = None
+
+
+class _Appends:
+    """Waits until the appends of one response are safe."""
+
+    __slots__ = ("deadline_ms", "done", "left")
+
+    def __init__(self) -> None:
+        self.deadline_ms = NO_DEADLINE
+        self.left = 0
+        self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def reached(self, hosted: HostedPartition, error: ErrorCode) -> None:
+        """One partition is safe, or is not followed any more."""
+        del hosted, error
+        self.left -= 1
+        if not self.left and not self.done.done():
+            self.done.set_result(None)
+
+
+class ReplicaFetcher:
+    """Fetches from the broker `leader_id` while `run` runs."""
+
+    def __init__(self, broker: Broker, manager: ReplicaManager, leader_id: int) -> None:
+        self.leader_id = leader_id
+        self.partitions: dict[Key, Followed] = {}
+        self._broker = broker
+        self._manager = manager
+        self._peer: Peer | None = None
+        #: What the next request has to add or update, and to remove.
+        self._changed: dict[Key, Followed] = {}
+        self._forgotten: dict[Key, None] = {}
+        self._in_session: set[Key] = set()
+        self._session_id = NO_SESSION
+        self._session_epoch = INITIAL_EPOCH
+        self._work = asyncio.Event()
+        self._closed = False
+        self._unreachable = False
+        config = broker.config
+        self._max_wait_ms = config.get_int("replica.fetch.wait.max.ms")
+        self._min_bytes = config.get_int("replica.fetch.min.bytes")
+        self._max_bytes = config.get_int("replica.fetch.response.max.bytes")
+        self._partition_bytes = config.get_int("replica.fetch.max.bytes")
+        self._max_backoff_ms = max(1, config.get_int("replica.fetch.backoff.ms"))
+        self._timeout_ms = config.get_int("replica.socket.timeout.ms") + self._max_wait_ms
+
+    # -- partitions ------------------------------------------------------------------------------
+
+    def add(self, hosted: HostedPartition) -> Followed:
+        """Follow a partition in its current leader epoch."""
+        followed = Followed(hosted)
+        self.partitions[followed.key] = followed
+        own = hosted.log
+        if not own.epochs and own.end_offset > own.high_watermark:
+            # Without epochs the leader can't tell where this log diverges.
+            self._repair(followed, partial(self._truncate, followed, own.high_watermark))
+        else:
+            self._resume(followed)
+        return followed
+
+    def remove(self, followed: Followed) -> None:
+        """Stop following; a response that is on its way is ignored."""
+        self._pause(followed)
+        del self.partitions[followed.key]
+
+    def close(self) -> None:
+        """End `run`."""
+        self._closed = True
+        self.disconnect()
+        self._work.set()
+
+    def disconnect(self) -> None:
+        """Drop the connection; the next one goes to the address in the metadata."""
+        if self._peer is not None:
+            self._peer.close()
+            self._peer = None
+
+    def _current(self, followed: Followed) -> bool:
+        return self.partitions.get(followed.key) is followed and not followed.hosted.gone
+
+    def _pause(self, followed: Followed) -> None:
+        followed.paused = True
+        followed.sent = False
+        self._changed.pop(followed.key, None)
+        if followed.key in self._in_session:
+            self._forgotten[followed.key] = None
+
+    def _resume(self, followed: Followed) -> None:
+        hosted = followed.hosted
+        if not self._current(followed) or hosted.log.offline is not None:
+            return
+        if hosted.safe_offset < hosted.log.end_offset:
+            followed.paused = True
+            self._broker.writer.flush(hosted.log, lambda _: self._resume(followed))
+            return
+        followed.paused = False
+        self._forgotten.pop(followed.key, None)
+        self._changed[followed.key] = followed
+        self._work.set()
+
+    def _pause_for(self, followed: Followed, delay_ms: int) -> None:
+        self._pause(followed)
+        self._broker.clock.call_later(delay_ms, partial(self._resume, followed))
+
+    def _back_off(self, followed: Followed, failure: str | None = None) -> None:
+        if not self._current(followed):
+            return
+        if failure is not None and failure != followed.failure:
+            hosted = followed.hosted
+            text = "can't replicate %s-%d from broker %d, and will keep trying: %s"
+            log.error(text, hosted.topic, hosted.index, self.leader_id, failure)
+        followed.failure = failure
+        doubled = max(2 * followed.backoff_ms, FIRST_BACKOFF_MS)
+        followed.backoff_ms = min(doubled, self._max_backoff_ms)
+        self._pause_for(followed, followed.backoff_ms)
+
+    # -- requests --------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Fetch until closed."""
+        backoff_ms = 0
+        while not self._closed:
+            if not self._changed and len(self._in_session) == len(self._forgotten):
+                self._work.clear()
+                await self._work.wait()
+                continue
+            try:
+                await self._fetch()
+                backoff_ms = 0
+            except (ClientError, KafkaError) as error:
+                self._restart_session()
+                if backoff_ms >= self._max_backoff_ms and not (self._unreachable or self._closed):
+                    self._unreachable = True
+                    log.warning("can't fetch from broker %d: %s", self.leader_id, error)
+                backoff_ms = min(max(2 * backoff_ms, FIRST_BACKOFF_MS), self._max_backoff_ms)
+                await self._broker.clock.sleep(backoff_ms)
+
+    def _restart_session(self) -> None:
+        """The next request is a full one. It names the old session, which the leader then closes."""
+        self._session_epoch = INITIAL_EPOCH
+        self._in_session.clear()
+        self._forgotten.clear()
+        # Those that returned records are in `_changed` already: they go last, so none starves.
+        last, self._changed = self._changed, {}
+        for key, followed in self.partitions.items():
+            if not followed.paused and key not in last:
+                self._changed[key] = followed
+        self._changed.update(last)
+
+    def _connect(self) -> Peer:
+        if self._peer is None:
+            self._peer = self._broker.replication.peer(self.leader_id, "replica-fetcher")
+        return self._peer
+
+    async def _fetch(self) -> None:
+        connection = await self._connect().connect()
+        version = connection.version(FetchRequest)
+        if version < TOPIC_IDS_FROM:
+            text = "the leader is older than Apache Kafka 3.1; upgrade it first"
+            raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, text)
+        response = await connection.request(
+            self._request(version), FetchResponse, timeout_ms=self._timeout_ms, version=version
+        )
+        if response.error_code:
+            self._session_id = NO_SESSION
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, _error_name(response.error_code))
+        self._unreachable = False
+        self._session_id = response.session_id
+        self._session_epoch = next_epoch(self._session_epoch)
+        await self._take(response)
+        if self._session_id == NO_SESSION:
+            self._restart_session()
+
+    def _request(self, version: int) -> FetchRequest:
+        topics: list[FetchTopic] = []
+        for followed in list(self._changed.values()):
+            hosted = followed.hosted
+            if hosted.follower_throttled and self._throttle(followed):
+                continue
+            followed.sent = True
+            self._in_session.add(followed.key)
+            if not topics or topics[-1].topic_id != hosted.topic_id:
+                topics.append(FetchTopic(hosted.topic, hosted.topic_id, []))
+            own = hosted.log
+            topics[-1].partitions.append(
+                FetchPartition(
+                    hosted.index,
+                    followed.epoch,
+                    own.end_offset,
+                    own.latest_epoch,
+                    followed.log_start,
+                    self._partition_bytes,
+                )
+            )
+        self._changed.clear()
+        forgotten: dict[bytes, list[int]] = {}
+        for key in self._forgotten:
+            self._in_session.discard(key)
+            forgotten.setdefault(key[0], []).append(key[1])
+        self._forgotten.clear()
+        broker = self._broker
+        request = FetchRequest(
+            max_wait_ms=self._max_wait_ms,
+            min_bytes=self._min_bytes,
+            max_bytes=self._max_bytes,
+            session_id=self._session_id,
+            session_epoch=self._session_epoch,
+            topics=topics,
+            forgotten_topics_data=[ForgottenTopic("", *each) for each in forgotten.items()],
+        )
+        if version >= REPLICA_STATE_FROM:
+            request.replica_state = ReplicaState(broker.node_id, broker.epoch)
+        else:
+            request.replica_id = broker.node_id
+        return request
+
+    def _throttle(self, followed: Followed) -> bool:
+        """Pause a throttled replica that is behind while the rate is exceeded."""
+        replica = followed.hosted.replica
+        caught_up = 0 <= replica.leader_high_watermark <= followed.hosted.log.end_offset
+        if caught_up or replica.node_id in replica.isr:
+            return False
+        throttle = self._broker.replication.follower_throttle
+        delay_ms = throttle.delay_ms(self._broker.clock.monotonic_ms())
+        if delay_ms:
+            self._pause_for(followed, min(delay_ms, THROTTLE_CHECK_MS))
+        return delay_ms > 0
+
+    # -- responses -------------------------------------------------------------------------------
+
+    async def _take(self, response: FetchResponse) -> None:
+        appends: _Appends | None = None
+        starts: list[tuple[Followed, int]] = []
+        for topic in response.responses:
+            for data in topic.partitions:
+                followed = self.partitions.get((topic.topic_id, data.partition_index))
+                if followed is None or not followed.sent or not self._take_partition(followed, data):
+                    continue
+                hosted = followed.hosted
+                if hosted.safe_offset < hosted.log.end_offset:
+                    appends = appends or _Appends()
+                    appends.left += 1
+                    hosted.wait_local(hosted.log.end_offset, appends)
+                if data.log_start_offset > followed.log_start:
+                    starts.append((followed, data.log_start_offset))
+        if appends is not None:
+            await appends.done
+        if starts:
+            self._raise_log_starts(starts)
+
+    def _take_partition(self, followed: Followed, data: PartitionData) -> bool:
+        """False when the partition was paused."""
+        hosted = followed.hosted
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._repair(followed, partial(self._find_range, followed))
+            return False
+        if data.error_code:
+            expected = data.error_code in _EXPECTED
+            self._back_off(followed, None if expected else _error_name(data.error_code))
+            return False
+        diverging = data.diverging_epoch
+        if diverging.end_offset >= 0 or diverging.epoch >= 0:
+            own = hosted.log
+            offset = truncation_offset(
+                own.epochs, own.end_offset, diverging.epoch, diverging.end_offset
+            )
+            if offset < own.end_offset:
+                self._repair(followed, partial(self._truncate, followed, offset))
+            else:
+                self._back_off(followed, "the leader reports a divergence behind this log's end")
+            return False
+        if data.records and not self._append(followed, data.records):
+            return False
+        followed.backoff_ms = 0
+        followed.failure = None
+        hosted.replica.leader_high_watermark = data.high_watermark
+        hosted.progress()
+        return True
+
+    def _append(self, followed: Followed, records: Buffer) -> bool:
+        hosted = followed.hosted
+        own = hosted.log
+        try:
+            nbytes = append_fetched(own, records, followed.epoch)
+        except Overlap as overlap:
+            if own.log_start_offset < own.end_offset:
+                self._back_off(followed, str(overlap))
+            else:  # the leader's log starts inside its first batch
+                begin = partial(self._begin_with, followed, overlap.base_offset, records)
+                self._repair(followed, begin)
+            return False
+        except CorruptRecord as error:
+            self._back_off(followed, f"it sent damaged records: {error}")
+            return False
+        except StorageError:
+            self._pause(followed)
+            return False
+        if not nbytes:
+            self._back_off(followed)
+            return False
+        hosted.counters.replication_bytes_in += nbytes
+        if hosted.follower_throttled:
+            now_ms = self._broker.clock.monotonic_ms()
+            self._broker.replication.follower_throttle.record(nbytes, now_ms)
+        self._changed[followed.key] = followed
+        return True
+
+    def _raise_log_starts(self, starts: list[tuple[Followed, int]]) -> None:
+        """Follow the leader's log start, and report it once it is checkpointed."""
+        moved: list[tuple[Followed, int]] = []
+        for followed, start in starts:
+            hosted = followed.hosted
+            if self._current(followed) and not hosted.log.blocked:
+                if raise_log_start(hosted.log, min(start, hosted.replica.high_watermark)):
+                    hosted.changed()
+                if hosted.log.log_start_offset > followed.log_start:
+                    moved.append((followed, hosted.log.log_start_offset))
+
+        def checkpointed() -> None:
+            for followed, start in moved:
+                followed.log_start = max(followed.log_start, start)
+                if self._current(followed) and not followed.paused:
+                    self._changed[followed.key] = followed
+
+        if moved:
+            self._manager.keep_log_starts(checkpointed)
+
+    # -- truncation ------------------------------------------------------------------------------
+
+    def _repair(self, followed: Followed, work: Callable[[], Awaitable[None]]) -> None:
+        """Pause a partition while `work` runs. Truncations that run together share their syncs."""
+
+        async def run() -> None:
+            try:
+                await work()
+            except (ClientError, KafkaError):
+                self._back_off(followed)
+            else:
+                self._resume(followed)
+
+        self._pause(followed)
+        self._broker.spawn(run())
+
+    async def _truncate(self, followed: Followed, offset: int, *, full: bool = False) -> None:
+        if self._current(followed):
+            await self._manager.truncate(followed.hosted, offset, full=full)
+            followed.log_start = followed.hosted.log.log_start_offset
+
+    async def _begin_with(self, followed: Followed, base_offset: int, records: Buffer) -> None:
+        await self._truncate(followed, base_offset, full=True)
+        if self._current(followed):
+            try:
+                append_fetched(followed.hosted.log, records, followed.epoch)
+            except (CorruptRecord, Overlap) as error:
+                raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
+
+    async def _find_range(self, followed: Followed) -> None:
+        """The leader's log ends below ours, or starts above our end."""
+        end = followed.hosted.log.end_offset
+        leader_end = await self._list_offset(followed, LATEST)
+        if leader_end < end:
+            await self._truncate(followed, leader_end)
+            return
+        leader_start = await self._list_offset(followed, EARLIEST)
+        if leader_start <= end:
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)  # no longer; try again
+        await self._truncate(followed, leader_start, full=True)
+
+    async def _list_offset(self, followed: Followed, timestamp: int) -> int:
+        hosted, broker = followed.hosted, self._broker
+        wanted = ListOffsetsPartition(hosted.index, followed.epoch, timestamp)
+        request = ListOffsetsRequest(broker.node_id, 0, [ListOffsetsTopic(hosted.topic, [wanted])])
+        # Not on the fetch connection, where it would wait behind a parked Fetch.
+        peer = broker.replication.shared_peer(self.leader_id, "replica-offsets")
+        response = await peer.request(request, ListOffsetsResponse)
+        for topic in response.topics:
+            for found in topic.partitions:
+                if not found.error_code and found.offset >= 0:
+                    return found.offset
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+
+
+def _error_name(code: int) -> str:
+    try:
+        return f"it answers {ErrorCode(code).name}"
+    except ValueError:
+        return f"it answers with error {code}"

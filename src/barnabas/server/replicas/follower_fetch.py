@@ -1,0 +1,66 @@
+"""The leader's side of a follower's Fetch: record its offsets, propose it for the ISR, throttle it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.fetch_sessions import FetchPartition
+    from barnabas.server.replicas.partition import HostedPartition
+
+
+class FollowerFetch:
+    """The broker that sent one Fetch. `broker_epoch` is -1 before Fetch v15."""
+
+    __slots__ = ("_broker", "_eligible", "_now_ms", "broker_epoch", "id", "stale")
+
+    def __init__(self, broker: Broker, replica_id: int, broker_epoch: int) -> None:
+        self._broker = broker
+        self.id = replica_id
+        self.broker_epoch = broker_epoch
+        #: Sent by an earlier process of that broker, whose offsets say nothing about today's disk.
+        self.stale = False
+        self._eligible = False
+        self._now_ms = 0
+
+    def begin(self) -> None:
+        """Call before each pass over the partitions: a parked fetch outlives metadata changes."""
+        broker = self._broker
+        self._now_ms = broker.clock.monotonic_ms()
+        known = broker.image.cluster.brokers.get(self.id)
+        epoch = self.broker_epoch
+        self.stale = known is not None and 0 <= epoch < known.epoch
+        self._eligible = known is not None and known.active and epoch in (-1, known.epoch)
+
+    def record(self, hosted: HostedPartition, wanted: FetchPartition) -> None:
+        """The follower holds everything below the offset that it asks for."""
+        replica = hosted.replica
+        follower = replica.followers[self.id]
+        moved = wanted.offset > follower.end_offset
+        follower.fetched(wanted.offset, hosted.log.written_offset, self._now_ms)
+        follower.broker_epoch = self.broker_epoch
+        replication = self._broker.replication
+        if follower.log_start_offset != wanted.follower_log_start:
+            follower.log_start_offset = wanted.follower_log_start
+            replication.low_watermark_moved()
+        if (
+            self.id not in replica.isr
+            and self._eligible
+            and replica.expand(follower, self._now_ms, replication.max_lag_ms)
+        ):
+            replication.isr.propose(hosted)
+        if moved:
+            hosted.progress()
+
+    def throttled(self, hosted: HostedPartition) -> bool:
+        """Whether to send no records of a throttled partition now. The ISR is never throttled."""
+        if self.id in hosted.replica.isr:
+            return False
+        return self._broker.replication.leader_throttle.delay_ms(self._now_ms) > 0
+
+    def sent(self, hosted: HostedPartition, nbytes: int) -> None:
+        """Count the records of one partition in the response."""
+        hosted.counters.replication_bytes_out += nbytes
+        if hosted.leader_throttled:
+            self._broker.replication.leader_throttle.record(nbytes, self._now_ms)

@@ -1,0 +1,151 @@
+"""`IsrManager`: sends the leader's ISR proposals to the controller, many in one AlterPartition."""
+
+from __future__ import annotations
+
+import logging
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from barnabas.metadata.image.partition import RECOVERED
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages import alter_partition_response as answered
+from barnabas.wire.messages.alter_partition_request import (
+    AlterPartitionRequest,
+    BrokerState,
+    PartitionData,
+    TopicData,
+)
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.partition import HostedPartition
+
+log = logging.getLogger("barnabas.server")
+
+PARTITIONS_PER_REQUEST: Final = 1_000
+RETRY_FIRST_MS: Final = 50
+RETRY_LAST_MS: Final = 1_000
+
+#: The proposal did not take effect.
+_REFUSED: Final = (ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA)
+#: The controller has a newer state, which may include the proposal: the metadata log will say.
+_OUTDATED: Final = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.INVALID_UPDATE_VERSION,
+    ErrorCode.INVALID_REQUEST,
+    ErrorCode.NEW_LEADER_ELECTED,
+)
+
+
+class _Proposal(NamedTuple):
+    hosted: HostedPartition
+    isr: tuple[int, ...]
+    data: PartitionData
+
+    @property
+    def stands(self) -> bool:
+        """Whether nothing has overtaken it."""
+        return not self.hosted.gone and self.hosted.replica.proposed_isr is self.isr
+
+
+class IsrManager:
+    """One request is in flight at a time; proposals made meanwhile share the next."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+        self._queued: dict[tuple[bytes, int], _Proposal] = {}
+        self._sending = False
+        self.expands = self.shrinks = self.failures = 0
+
+    def propose(self, hosted: HostedPartition) -> None:
+        """Send the `proposed_isr` of a partition."""
+        replica = hosted.replica
+        isr = replica.proposed_isr
+        assert isr is not None
+        epochs = {follower.id: follower.broker_epoch for follower in replica.followers.values()}
+        epochs[replica.node_id] = self._broker.epoch
+        data = PartitionData(
+            hosted.index,
+            replica.leader_epoch,
+            new_isr_with_epochs=[BrokerState(r, epochs.get(r, -1)) for r in isr],
+            leader_recovery_state=RECOVERED,
+            partition_epoch=replica.partition_epoch,
+        )
+        self._queued[hosted.topic_id, hosted.index] = _Proposal(hosted, isr, data)
+        if not self._sending:
+            self._sending = True
+            self._broker.spawn(self._send_all())
+
+    async def _send_all(self) -> None:
+        pause_ms = RETRY_FIRST_MS
+        try:
+            while self._queued:
+                keys = list(islice(self._queued, PARTITIONS_PER_REQUEST))
+                batch = {key: each for key in keys if (each := self._queued.pop(key)).stands}
+                if batch:
+                    await self._send(batch)
+                for key, unanswered in batch.items():
+                    self._queued.setdefault(key, unanswered)
+                if batch:
+                    await self._broker.clock.sleep(pause_ms)
+                pause_ms = min(2 * pause_ms, RETRY_LAST_MS) if batch else RETRY_FIRST_MS
+        finally:
+            self._sending = False
+
+    async def _send(self, batch: dict[tuple[bytes, int], _Proposal]) -> None:
+        """Leaves in `batch` what has to be sent again."""
+        broker = self._broker
+        topics: dict[bytes, list[PartitionData]] = {}
+        for (topic_id, _), proposal in batch.items():
+            topics.setdefault(topic_id, []).append(proposal.data)
+        request = AlterPartitionRequest(
+            broker.node_id, broker.epoch, [TopicData(*topic) for topic in topics.items()]
+        )
+        try:
+            response = await broker.controller.send(request, answered.AlterPartitionResponse)
+        except KafkaError:
+            return
+        for topic in () if response.error_code else response.topics:
+            for result in topic.partitions:
+                key = (topic.topic_id, result.partition_index)
+                if key in batch and self._settle(batch[key], result):
+                    del batch[key]
+
+    def _settle(self, proposal: _Proposal, result: answered.PartitionData) -> bool:
+        """False when the outcome is still open."""
+        hosted, code = proposal.hosted, result.error_code
+        replica = hosted.replica
+        self.failures += code != ErrorCode.NONE
+        if not proposal.stands or code in _OUTDATED:
+            return True
+        if code in _REFUSED:
+            replica.isr_refused()
+            hosted.progress()
+        elif code:
+            return False
+        elif result.leader_epoch == replica.leader_epoch:
+            before = replica.isr
+            replica.isr_accepted(tuple(result.isr), result.partition_epoch)
+            self.note_change(hosted, before, proposal.isr)
+            hosted.progress()
+            hosted.wake_followers()  # another one may be waiting to join
+        return True
+
+    def note_change(
+        self, hosted: HostedPartition, before: tuple[int, ...], proposed: tuple[int, ...] | None
+    ) -> None:
+        """Count and log a change of the ISR, if it is the one that was `proposed`."""
+        isr = hosted.replica.isr
+        if proposed is None or sorted(isr) != sorted(proposed):
+            return
+        self.expands += len(isr) > len(before)
+        if len(isr) < len(before):
+            self.shrinks += 1
+            log.warning(
+                "%s-%d: broker %s fell behind by more than replica.lag.time.max.ms and left the ISR",
+                hosted.topic,
+                hosted.index,
+                ", ".join(str(r) for r in before if r not in isr),
+            )

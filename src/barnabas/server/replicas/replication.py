@@ -1,0 +1,246 @@
+"""`Replication`: keeps this broker's replicas in step with those on other brokers.
+
+It gives each followed partition to the fetcher for its leader, checks led partitions for lagging
+followers, and holds the throttles and the connections to other brokers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from barnabas.partition.replica import NO_LEADER
+from barnabas.quotas.replication import UNLIMITED, Throttle
+from barnabas.server.replicas.isr import IsrManager
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.client.internode import Peer
+    from barnabas.metadata.delta import MetadataDelta
+    from barnabas.metadata.image import MetadataImage
+    from barnabas.ports import Timer
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.fetcher import Followed, ReplicaFetcher
+    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.replicas.replica_manager import ReplicaManager
+
+#: A follower can add a partition to its session only when its parked Fetch returns. So for this long
+#: after the broker has become the leader of a partition, fetches of its followers wait only briefly.
+NEW_LEADER_MS: Final = 1_000
+BRIEF_WAIT_MS: Final = 20
+
+
+class Replication:
+    """Does nothing before `start`: until then the metadata may describe an earlier process."""
+
+    def __init__(self, broker: Broker, manager: ReplicaManager) -> None:
+        self._broker = broker
+        self._manager = manager
+        config = broker.config
+        self.max_lag_ms = config.get_int("replica.lag.time.max.ms")
+        #: Consumers that name their rack are sent to a replica in it.
+        self.selects_replicas = bool(config.get_str_or_none("replica.selector.class"))
+        window = (
+            config.get_int("replication.quota.window.num"),
+            config.get_int("replication.quota.window.size.seconds") * 1000,
+        )
+        self.leader_throttle = Throttle(*window)
+        self.follower_throttle = Throttle(*window)
+        self.isr = IsrManager(broker)
+        #: By leader and fetcher number.
+        self.fetchers: dict[tuple[int, int], ReplicaFetcher] = {}
+        self._fetchers_per_leader = max(1, config.get_int("num.replica.fetchers"))
+        self._followed: dict[HostedPartition, tuple[tuple[int, int], Followed]] = {}
+        self._peers: dict[tuple[int, str], Peer] = {}
+        self._brief_until_ms: dict[int, int] = {}
+        self._low_watermarks: asyncio.Event | None = None
+        self._timer: Timer | None = None
+        self._running = False
+
+    def start(self) -> None:
+        """Open the replicated partitions and begin to fetch. The broker must be registered."""
+        self._running = True
+        self._read_limits()
+        self._manager.on_role = self._role_changed
+        self._manager.on_isr = self.isr.note_change
+        self._broker.partitions.on_drop = self._role_changed
+        for hosted in self._broker.partitions:
+            self._role_changed(hosted)
+        self._manager.open_replicated(self._broker.spawn)
+        self._check_later()
+
+    def stop(self) -> None:
+        """Append nothing more as a follower, and close all connections."""
+        self._running = False
+        self._manager.stop_opening()
+        if self._timer is not None:
+            self._timer.cancel()
+        for hosted in list(self._followed):
+            self._unfollow(hosted)
+        for peer in self._peers.values():
+            peer.close()
+        self._peers.clear()
+
+    def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
+        """Follow changes of brokers and throttles. Runs after `ReplicaManager.publish`."""
+        if not self._running:
+            return
+        if delta.configs is not None:
+            self._read_limits()
+        if delta.cluster is None:
+            return
+        for broker_id, before in old.cluster.brokers.items():
+            now = new.cluster.brokers.get(broker_id)
+            if now is None or now.epoch != before.epoch or now.fenced > before.fenced:
+                self._disconnect(broker_id)
+        for hosted in self._broker.partitions:
+            replica = hosted.replica
+            if replica.followers and len(replica.isr) < len(replica.replicas):
+                # Whether a follower may join depends on its broker.
+                replica.forget_joining()
+                hosted.progress()
+                hosted.wake_followers()
+        self.low_watermark_moved()
+
+    def _read_limits(self) -> None:
+        config = self._broker.config
+        for side, throttle in (("leader", self.leader_throttle), ("follower", self.follower_throttle)):
+            limit = config.get_int_or_none(f"{side}.replication.throttled.rate")
+            throttle.limit = UNLIMITED if limit is None else limit
+
+    # -- connections -----------------------------------------------------------------------------
+
+    def peer(self, broker_id: int, purpose: str) -> Peer:
+        """A new connection to a broker's inter-broker listener. Raises `KafkaError`."""
+        listener = self._broker.config.inter_broker_listener_name
+        known = self._broker.image.cluster.brokers.get(broker_id)
+        endpoint = None if known is None else known.endpoint(listener)
+        if endpoint is None:
+            raise KafkaError(
+                ErrorCode.LISTENER_NOT_FOUND,
+                f"broker {broker_id} has no listener named {listener}; give all brokers the same "
+                "inter.broker.listener.name",
+            )
+        return self._broker.connector.peer(listener, endpoint.host, endpoint.port, purpose=purpose)
+
+    def shared_peer(self, broker_id: int, purpose: str) -> Peer:
+        """The one connection to a broker for `purpose`. It is closed when that broker is fenced, so
+        no request waits for a frozen process. Raises `KafkaError`."""
+        if not self._running:
+            raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE)
+        key = (broker_id, purpose)
+        if key not in self._peers:
+            self._peers[key] = self.peer(broker_id, purpose)
+        return self._peers[key]
+
+    def _disconnect(self, broker_id: int) -> None:
+        for key in [key for key in self._peers if key[0] == broker_id]:
+            self._peers.pop(key).close()
+        for fetcher in self.fetchers.values():
+            if fetcher.leader_id == broker_id:
+                fetcher.disconnect()
+
+    # -- roles -----------------------------------------------------------------------------------
+
+    def _role_changed(self, hosted: HostedPartition) -> None:
+        if not self._running:
+            return
+        replica = hosted.replica
+        follows = not hosted.gone and replica.leader_id not in (NO_LEADER, replica.node_id)
+        known = self._followed.get(hosted)
+        if known is not None and not (follows and known[1].epoch == replica.leader_epoch):
+            self._unfollow(hosted)
+        # A truncation changes the log's end: the manager calls again when it is over.
+        if follows and hosted not in self._followed and not hosted.log.blocked:
+            self._follow(hosted)
+        if not hosted.error():
+            hosted.followers_serve = self.selects_replicas
+            self._expect_followers(hosted)
+            self._broker.coordinators.leads(hosted.topic, hosted.index)
+        self.low_watermark_moved()
+
+    def _follow(self, hosted: HostedPartition) -> None:
+        from barnabas.server.replicas.fetcher import ReplicaFetcher
+
+        leader_id = hosted.replica.leader_id
+        key = (leader_id, (hosted.topic_id[-1] + hosted.index) % self._fetchers_per_leader)
+        fetcher = self.fetchers.get(key)
+        if fetcher is None:
+            fetcher = self.fetchers[key] = ReplicaFetcher(self._broker, self._manager, leader_id)
+            self._broker.spawn(fetcher.run())
+        self._followed[hosted] = (key, fetcher.add(hosted))
+
+    def _unfollow(self, hosted: HostedPartition) -> None:
+        key, followed = self._followed.pop(hosted)
+        fetcher = self.fetchers[key]
+        fetcher.remove(followed)
+        if not fetcher.partitions:
+            self.fetchers.pop(key).close()
+
+    # -- as the leader ---------------------------------------------------------------------------
+
+    def _expect_followers(self, hosted: HostedPartition) -> None:
+        now_ms = self._broker.clock.monotonic_ms()
+        for follower in hosted.replica.followers.values():
+            if follower.end_offset < 0:
+                if self._brief_until_ms.get(follower.id, now_ms) <= now_ms:
+                    self._broker.sessions.hurry(follower.id)
+                self._brief_until_ms[follower.id] = now_ms + NEW_LEADER_MS
+
+    def expect_report(self, hosted: HostedPartition) -> None:
+        """The leader waits for the next fetches of a partition's followers: keep them short."""
+        until_ms = self._broker.clock.monotonic_ms() + NEW_LEADER_MS
+        for follower_id in hosted.replica.followers:
+            self._brief_until_ms[follower_id] = until_ms
+
+    def max_wait_ms(self, follower_id: int, asked_ms: int) -> int:
+        """How long a follower's Fetch may be parked."""
+        until_ms = self._brief_until_ms.get(follower_id)
+        if until_ms is None:
+            return asked_ms
+        if until_ms <= self._broker.clock.monotonic_ms():
+            del self._brief_until_ms[follower_id]
+        return min(asked_ms, BRIEF_WAIT_MS)
+
+    def _check_later(self) -> None:
+        self._timer = self._broker.clock.call_later(max(1, self.max_lag_ms // 2), self._check)
+
+    def _check(self) -> None:
+        """Propose to remove followers that lag."""
+        self._check_later()
+        now_ms = self._broker.clock.monotonic_ms()
+        for hosted in self._broker.partitions:
+            replica = hosted.replica
+            if not replica.followers:
+                continue
+            if replica.shrink(hosted.log.written_offset, now_ms, self.max_lag_ms):
+                self.isr.propose(hosted)
+            if len(replica.isr) < len(replica.replicas):
+                hosted.progress()
+                hosted.wake_followers()
+
+    def low_watermark(self, hosted: HostedPartition) -> int:
+        """The lowest log start among the leader and its followers on live brokers."""
+        brokers = self._broker.image.cluster.brokers
+        lowest = hosted.log.log_start_offset
+        for follower in hosted.replica.followers.values():
+            known = brokers.get(follower.id)
+            if known is not None and not known.fenced:
+                lowest = min(lowest, follower.log_start_offset)
+        return lowest
+
+    def low_watermark_moved(self) -> None:
+        """Wake the requests in `low_watermark_change`."""
+        if self._low_watermarks is not None:
+            self._low_watermarks.set()
+            self._low_watermarks = None
+
+    async def low_watermark_change(self, timeout_ms: int) -> None:
+        """Return when a low watermark may have moved, or after `timeout_ms`."""
+        if self._low_watermarks is None:
+            self._low_watermarks = asyncio.Event()
+        timer = self._broker.clock.call_later(timeout_ms, self.low_watermark_moved)
+        try:
+            await self._low_watermarks.wait()
+        finally:
+            timer.cancel()
