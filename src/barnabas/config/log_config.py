@@ -41,3 +41,6 @@ class LogConfig:
     min_insync_replicas: int = 1
     delete_retention_ms: int = 86400000
     ack_mode: str = "synced"
+    leader_throttled_replicas: frozenset[str] = frozenset()
+    follower_throttled_replicas: frozenset[str] = frozenset()
+    unclean_leader_election: bool = False

@@ -139,6 +139,9 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
     def text(name: str) -> str:
         return cast(str, effective(config, valid, name))
 
+    def entries(name: str) -> frozenset[str]:
+        return frozenset(cast("tuple[str, ...]", effective(config, valid, name)))
+
     policies = cast("tuple[str, ...]", effective(config, valid, "cleanup.policy"))
     internal_segment_bytes = effective(config, valid, "internal.segment.bytes")
     return LogConfig(
@@ -169,6 +172,9 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
         min_insync_replicas=number("min.insync.replicas"),
         delete_retention_ms=number("delete.retention.ms"),
         ack_mode=ack_mode(config, valid),
+        leader_throttled_replicas=entries("leader.replication.throttled.replicas"),
+        follower_throttled_replicas=entries("follower.replication.throttled.replicas"),
+        unclean_leader_election=bool(effective(config, valid, "unclean.leader.election.enable")),
     )
 
 

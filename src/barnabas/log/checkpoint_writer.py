@@ -40,6 +40,13 @@ class CheckpointWriter:
         else:
             self._begin(name, waiting)
 
+    def write_each(self, files: list[str], done: Done) -> None:
+        """`write` these files, one after the other."""
+        if files:
+            self.write(files[0], lambda: self.write_each(files[1:], done))
+        else:
+            done()
+
     def when_idle(self, done: Done) -> None:
         """Call `done` once nothing is being written."""
         if self._running:
@@ -65,6 +72,10 @@ class CheckpointWriter:
                 offsets.pop(key, None)
             else:
                 offsets[key] = offset
+        if name == names.HIGH_WATERMARKS:
+            for key, committed in self._manager.incomplete.items():
+                if key in home.partitions:
+                    offsets[key] = max(committed, offsets.get(key, 0))
         return offsets
 
     def write_all(self, home: LogDirectory) -> None:

@@ -74,6 +74,7 @@ class Log:
         "end_offset",
         "epochs",
         "epochs_written",
+        "follower",
         "high_watermark",
         "latest_epoch",
         "log_start_offset",
@@ -147,6 +148,8 @@ class Log:
         self.offline: OSError | None = None
         self.blocked = False
         """A truncation is under way: nothing may be appended."""
+        self.follower = False
+        """It takes whatever its leader took, even a batch larger than `segment.bytes`."""
         self.on_progress: Callable[[], None] | None = None
         self.mark_dirty: Callable[[Log], None] = _nothing
         self.sync: SyncState = SyncState()
@@ -230,6 +233,12 @@ class Log:
         if epoch > self.latest_epoch:
             self.latest_epoch = epoch
             self.epochs.assign(epoch, start_offset)
+
+    def drop_empty_epoch(self) -> None:
+        """A former leader that appended nothing forgets its epoch: as a follower it may yet receive
+        records of an earlier one."""
+        if self.epochs.truncate_from_end(self.end_offset):
+            self.latest_epoch = self.epochs.latest
 
     @property
     def first_unstable_offset(self) -> int | None:
@@ -400,7 +409,7 @@ class Log:
             raise RuntimeError(f"append to {self.path} while it is truncated")
         if base < self.end_offset:
             raise ValueError(f"offset {base} appended to {self.path} behind {self.end_offset}")
-        if size > self.config.segment_bytes:
+        if size > self.config.segment_bytes and not self.follower:
             text = f"batch of {size} bytes, segment.bytes is {self.config.segment_bytes}"
             raise KafkaError(ErrorCode.RECORD_LIST_TOO_LARGE, text)
         if self._roll_due(last, size, timestamp):
@@ -412,7 +421,7 @@ class Log:
         return self._position
 
     def _roll_due(self, last: int, size: int, timestamp: int) -> bool:
-        """Kafka's conditions (facts: log-format section 11)."""
+        """Kafka's conditions."""
         segment, config = self._active, self.config
         if last - segment.base_offset > offset_index.MAX_RELATIVE:
             return True

@@ -61,6 +61,9 @@ class LogManager:
         """Directory of every partition that is on disk, open or not; offline ones included."""
         self.doubles: list[tuple[TopicPartition, LogDirectory]] = []
         """Partitions that were found a second time, for `settle_double`."""
+        self.incomplete: dict[TopicPartition, int] = {}
+        """Replicas that have lost committed records, with the high watermark they once had (0 if
+        unknown). The checkpoint keeps that offset until whoever repairs them takes them out."""
         self.cordoned: frozenset[str] = frozenset()
         """Paths of directories that get no new partitions (KIP-1066)."""
         self.on_made: Callable[[Sequence[TopicPartition]], None] = lambda _: None
@@ -308,6 +311,7 @@ class LogManager:
             if log.offline is not None:
                 done(StorageError(f"{home.path} is offline"))
             else:
+                self.writer.hold(log)  # a deletion of the partition has to wait
                 end = (lambda: offset) if full else (lambda: end_below(log, offset))
                 self.executor.submit(end, lower)
 
@@ -317,25 +321,28 @@ class LogManager:
                 ended(None, error)
                 return
             log.recovery_point = min(log.recovery_point, end)
+            files = [names.RECOVERY_POINTS]
             if home.cleaner_points.get(key, 0) > end:
                 home.cleaner_points[key] = end
-                self.checkpoints.write(names.CLEANER_POINTS, lowered)
-            else:
-                lowered()
+                files.insert(0, names.CLEANER_POINTS)
+            if log.high_watermark > end:
+                log.high_watermark = end
+                files.append(names.HIGH_WATERMARKS)
+            # A segment that would be left empty is removed, not emptied.
+            at = end if end in log.bases else offset
+            self.checkpoints.write_each(files, lambda: self.executor.submit(lambda: cut(at), ended))
 
-        def lowered() -> None:
-            self.checkpoints.write(names.RECOVERY_POINTS, lambda: self.executor.submit(cut, ended))
-
-        def cut() -> None:
+        def cut(at: int) -> None:
             if log.offline is not None:
                 raise StorageError(f"{home.path} is offline")
             if full:
                 restart_at(log, offset)
             else:
-                truncate_to(log, offset, self.producer_expiration_ms)
+                truncate_to(log, at, self.producer_expiration_ms)
 
         def ended(_: None, error: BaseException | None) -> None:
             log.blocked = False
+            self.writer.unhold(log)
             if isinstance(error, OSError):
                 self.failed(home, error)
             done(error if isinstance(error, Exception) else None)
@@ -385,6 +392,10 @@ class LogManager:
             log.mark_dirty = self.writer.dirty
             log.update_config(self.config_for(key[0]))  # it may have changed during a recovery
             self.logs[key] = log
+            committed = home.high_watermarks.get(key, 0)
+            # In page-cache mode a power cut may take committed records, and the controller knows.
+            if committed > log.end_offset and (home.clean or log.config.ack_mode == "synced"):
+                self.incomplete[key] = committed
         for done in waiting:
             done(None if error is not None else log, error)
 
@@ -396,6 +407,7 @@ class LogManager:
         home = self.homes.pop(key, None)
         log = self.logs.pop(key, None)
         self._fresh.pop(key, None)
+        self.incomplete.pop(key, None)
         if home is None:
             done(None)
         elif home.offline is not None:  # its files stay as they are; the name is free
@@ -430,11 +442,11 @@ class LogManager:
             self._renames.add(home.path, path, target, renamed)
 
         def forget() -> None:
-            # A later partition of this name is all dirty, whatever a crash does.
-            if home.cleaner_points.pop(key, None) is None:
-                released()
-            else:
-                self.checkpoints.write(names.CLEANER_POINTS, released)
+            # Whatever a crash does, a later partition of this name is all dirty and has lost nothing.
+            files = [] if home.cleaner_points.pop(key, None) is None else [names.CLEANER_POINTS]
+            if home.high_watermarks.pop(key, 0) or (log is not None and log.high_watermark):
+                files.append(names.HIGH_WATERMARKS)
+            self.checkpoints.write_each(files, released)
 
         if log is None:
             forget()

@@ -31,7 +31,7 @@ def track_batch(
     if not header.attributes & CONTROL_BIT:
         producers.append(header, base, header.max_timestamp)
         return None
-    marker = _marker(header, batch)
+    marker = end_marker(header, batch)
     if marker is None:
         return None
     end, timestamp = marker
@@ -50,7 +50,7 @@ def track_batch(
     )
 
 
-def _marker(header: BatchHeader, batch: Buffer) -> tuple[EndMarker, int] | None:
+def end_marker(header: BatchHeader, batch: Buffer) -> tuple[EndMarker, int] | None:
     """The marker and its timestamp. Raises `LogDamaged`."""
     if header.records_count == 0:
         return None

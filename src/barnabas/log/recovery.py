@@ -1,4 +1,4 @@
-"""Opening a partition directory, after a clean stop or a crash (facts: log-format section 14).
+"""Opening a partition directory, after a clean stop or a crash.
 
 After a clean stop only the end of the active segment is read, from its last index entry on. After
 a crash every batch above the recovery point is checked; the first invalid one ends the log. Below
@@ -159,6 +159,9 @@ class _Opening:
 
     def settle_epochs(self, log: Log, end: int) -> None:
         """Epochs that recovery met in batches; none may begin beyond the end of the log."""
+        if not self.clean and self.epochs.latest_start >= self.recovery_point:
+            # It may have been empty and dropped since (`Log.drop_empty_epoch`): the batches tell.
+            self.epochs.truncate_from_end(self.epochs.latest_start)
         for done in self.recovered:
             for epoch, start in done.epochs:
                 if epoch > self.epochs.latest:

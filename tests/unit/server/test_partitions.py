@@ -90,7 +90,7 @@ def test_acknowledgements_of_what_is_written_do_not_wait_for_the_sync() -> None:
     world, log, hosted = led()
     append(log, [b"a"])
     written, committed = Told(), Told()
-    hosted.wait_written(1, written)
+    hosted.wait_local(1, written)
     hosted.wait_committed(1, committed)
     assert written.heard == []
     world.step()
@@ -114,7 +114,7 @@ def test_who_waits_too_long_is_told_and_others_wait_on() -> None:
     assert patient.heard == [ErrorCode.NONE]
 
 
-@pytest.mark.parametrize("wait", [HostedPartition.wait_committed, HostedPartition.wait_written])
+@pytest.mark.parametrize("wait", [HostedPartition.wait_committed, HostedPartition.wait_local])
 def test_a_sweep_looks_only_where_somebody_waits(
     wait: Callable[[HostedPartition, int, Told], None],
 ) -> None:
@@ -142,7 +142,7 @@ def test_all_who_wait_learn_that_a_partition_is_gone() -> None:
     _, log, hosted = led()
     append(log, [b"a"])
     waiting = [Told(), Told()]
-    hosted.wait_written(1, waiting[0])
+    hosted.wait_local(1, waiting[0])
     hosted.wait_committed(1, waiting[1])
     hosted.stop(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     assert [each.heard for each in waiting] == [[ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]] * 2

@@ -1,9 +1,10 @@
-"""Transaction markers: the control records that end transactions on the partitions led here."""
+"""Transaction markers: the control records that end transactions on their partitions."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from barnabas.records.control import EndMarker, build_marker
@@ -48,15 +49,69 @@ class _Committed:
             self.future.set_result(error)
 
 
+class Sender(Enum):
+    """Who asks for a marker. It decides whether a partition may remember one more producer."""
+
+    OWN_COORDINATOR = auto()
+    OTHER_BROKER = auto()
+    CLIENT = auto()
+
+
+async def deliver_markers(
+    broker: Broker, marker: Marker, places: Collection[Place]
+) -> dict[Place, ErrorCode]:
+    """One attempt of this node's coordinator to have a marker committed in each partition, whoever
+    leads it. The errors of `write_markers`, and NETWORK_EXCEPTION."""
+    by_leader: dict[int, list[Place]] = {}
+    async for place in broker.slices.each(places):
+        partition = broker.image.topics.partition(*place)
+        # A partition without a leader gets its error from this node.
+        leader = broker.node_id if partition is None or partition.leader < 0 else partition.leader
+        by_leader.setdefault(leader, []).append(place)
+    if list(by_leader) == [broker.node_id]:
+        return await write_markers(broker, marker, places)
+    attempts = [
+        write_markers(broker, marker, theirs)
+        if leader == broker.node_id
+        else broker.coordinators.remote.write_markers(leader, marker, theirs)
+        for leader, theirs in by_leader.items()
+    ]
+    results = await asyncio.gather(*attempts)
+    return {place: error for errors in results for place, error in errors.items()}
+
+
 async def write_markers(
-    broker: Broker, marker: Marker, places: Collection[Place], *, own: bool = True
+    broker: Broker,
+    marker: Marker,
+    places: Collection[Place],
+    sender: Sender = Sender.OWN_COORDINATOR,
 ) -> dict[Place, ErrorCode]:
     """Append a marker to each partition, a few in each turn of the loop, and wait until all are
-    committed. `own`: it comes from this node's coordinator, not from a request.
+    committed.
 
     Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
     NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
     """
+    return await (await append_markers(broker, marker, places, sender)).committed()
+
+
+class AppendedMarkers(NamedTuple):
+    """Markers on their way to be committed."""
+
+    results: dict[Place, ErrorCode]
+    waiting: list[tuple[Place, _Committed]]
+
+    async def committed(self) -> dict[Place, ErrorCode]:
+        """The final result of each partition."""
+        for place, waiter in self.waiting:
+            self.results[place] = await waiter.future
+        return self.results
+
+
+async def append_markers(
+    broker: Broker, marker: Marker, places: Collection[Place], sender: Sender
+) -> AppendedMarkers:
+    """The first half of `write_markers`."""
     results: dict[Place, ErrorCode] = {}
     waiting: list[tuple[Place, _Committed]] = []
     async for place in broker.slices.each(places, at_once=AT_ONCE):
@@ -66,19 +121,15 @@ async def write_markers(
         if isinstance(found, ErrorCode):
             results[place] = found
             continue
-        results[place] = _append(broker, found, marker, own=own)
+        results[place] = _append(broker, found, marker, sender)
         if not results[place] and found.log.end_offset > found.replica.high_watermark:
             waiter = _Committed(broker.coarse_ms + broker.config.get_int("request.timeout.ms"))
             found.wait_committed(found.log.end_offset, waiter)
             waiting.append((place, waiter))
-    for place, waiter in waiting:
-        results[place] = await waiter.future
-    return results
+    return AppendedMarkers(results, waiting)
 
 
-def _append(
-    broker: Broker, hosted: HostedPartition, marker: Marker, *, own: bool = True
-) -> ErrorCode:
+def _append(broker: Broker, hosted: HostedPartition, marker: Marker, sender: Sender) -> ErrorCode:
     """Check and append, without waiting."""
     error = hosted.error()
     if error:
@@ -93,7 +144,12 @@ def _append(
     )
     if code:
         return ErrorCode(code)
-    if not broker.producer_room.admit_marker(hosted, marker.producer_id, own=own):
+    if not broker.producer_room.admit_marker(
+        hosted,
+        marker.producer_id,
+        own=sender is Sender.OWN_COORDINATOR,
+        peer=sender is Sender.OTHER_BROKER,
+    ):
         return ErrorCode.NOT_ENOUGH_REPLICAS
     end = EndMarker(marker.commit, marker.coordinator_epoch)
     batch = build_marker(marker.producer_id, marker.producer_epoch, end, broker.clock.wall_ms())

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from barnabas.metadata.image import MetadataImage
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.groups import GroupCoordinator
+    from barnabas.server.coordinators.remote import RemoteTransactions
     from barnabas.server.coordinators.runtime import CoordinatorRuntime
     from barnabas.server.coordinators.transactions import TransactionCoordinator
 
@@ -23,6 +24,7 @@ class Coordinators:
         self._broker = broker
         self._groups: GroupCoordinator | None = None
         self._transactions: TransactionCoordinator | None = None
+        self._remote: RemoteTransactions | None = None
         self._stopped = False
         """Of all shards that are being loaded."""
 
@@ -47,6 +49,15 @@ class Coordinators:
             if self._stopped:
                 self._transactions.runtime.stop()
         return self._transactions
+
+    @property
+    def remote(self) -> RemoteTransactions:
+        """The way to the transaction coordinators and partitions of other brokers."""
+        if self._remote is None:
+            from barnabas.server.coordinators.remote import RemoteTransactions
+
+            self._remote = RemoteTransactions(self._broker)
+        return self._remote
 
     @property
     def used_groups(self) -> GroupCoordinator | None:
@@ -76,6 +87,14 @@ class Coordinators:
             self._groups.publish(old, new, delta)
         if self._transactions is not None:
             self._transactions.runtime.publish(old, new, delta)
+
+    def leads(self, topic: str, index: int) -> None:
+        """This broker leads a partition. Load it if it holds a coordinator's records: transactions
+        must end and sessions expire even if no client asks."""
+        if topic not in (CONSUMER_OFFSETS, TRANSACTION_STATE) or self._stopped:
+            return
+        coordinator = self.groups if topic == CONSUMER_OFFSETS else self.transactions
+        coordinator.runtime.load(index)
 
     def marker(self, number: int, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
         """A transaction marker was appended to a partition of __consumer_offsets."""

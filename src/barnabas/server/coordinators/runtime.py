@@ -387,6 +387,13 @@ class CoordinatorRuntime(Generic[S]):
             if used and not self._check(number):
                 self._load(number)
 
+    def load(self, number: int) -> None:
+        """Load a partition that this node has begun to lead, unless it is loaded or loading."""
+        slot = self._slots.get(number)
+        stale = slot is not None and slot.hosted is not None and not self._serves(slot)
+        if (slot is None or stale) and not self._check(number):
+            self._load(number)
+
     def stop(self) -> None:
         """The node stops: everybody who waits is sent to look for another coordinator."""
         self._stopping = True

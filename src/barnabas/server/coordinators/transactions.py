@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from barnabas.config.own import TRANSACTIONS_BYTES
 from barnabas.metadata.features import TRANSACTION_VERSION
 from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE, partitions_wanted
-from barnabas.server.coordinators.markers import Marker, write_markers
+from barnabas.server.coordinators.markers import Marker, deliver_markers
 from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
 from barnabas.server.monitoring.limit_log import allowance_of
@@ -30,7 +30,7 @@ log = logging.getLogger("barnabas.server")
 
 #: A marker that a partition did not take is sent again after so long, longer each time.
 AGAIN_FIRST_MS: Final = 50
-AGAIN_LAST_MS: Final = 1_000
+AGAIN_LAST_MS: Final = 500
 
 #: A newer producer or a newer coordinator was there: the transaction is no longer ours to end.
 _OVERTAKEN: Final = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
@@ -140,7 +140,7 @@ class TransactionCoordinator:
         left: tuple[Place, ...] = order.partitions
         pause_ms = AGAIN_FIRST_MS
         while left := tuple(place for place in left if self._exists(place)):
-            results = await write_markers(broker, marker, left)
+            results = await deliver_markers(broker, marker, left)
             if runtime.shard(number) is not shard:
                 return
             overtaken = [place for place, error in results.items() if error in _OVERTAKEN]

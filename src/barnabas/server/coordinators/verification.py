@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from barnabas.coordinator.placement import partition_for
+from barnabas.metadata.image.partition import NO_LEADER
 from barnabas.ports import Buffer
 from barnabas.records.batch import (
     ATTRIBUTES_OFFSET,
@@ -50,6 +52,15 @@ _NOT_NOW: Final = (
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_COORDINATOR,
 )
+#: Answers of another broker that mean "not now": it is out of reach, or its metadata is behind.
+_RETRIED: Final = dict.fromkeys(
+    (
+        ErrorCode.NETWORK_EXCEPTION,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.OPERATION_NOT_ATTEMPTED,
+    ),
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+)
 
 
 class Producer(NamedTuple):
@@ -90,6 +101,13 @@ async def ask_coordinator(
 
 
 async def _ask(broker: Broker, question: AddPartitionsToTxnTransaction) -> dict[Place, ErrorCode]:
+    topic = broker.image.topics.by_name.get(TRANSACTION_STATE)
+    if topic is not None and topic.partitions:
+        number = partition_for(question.transactional_id, len(topic.partitions))
+        leader = topic.partitions[number].leader
+        if leader not in (broker.node_id, NO_LEADER):
+            errors = await broker.coordinators.remote.add_partitions(leader, question)
+            return {place: _RETRIED.get(error, error) for place, error in errors.items()}
     coordinator = broker.coordinators.transactions
     try:
         answer: AddPartitionsToTxnResponse = await coordinator.ask(

@@ -10,6 +10,7 @@ for a whole request of brokers CLUSTER_AUTHORIZATION_FAILED.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 
 FENCED_FROM: Final = 2
 BROKERS_FROM: Final = 4
+#: Transactions of a broker's request that wait for their records to be committed together.
+AT_ONCE: Final = 32
 #: transaction.version that the request speaks for, below v4 and from it on.
 PLAIN, BUMPING = 0, 2
 
@@ -45,10 +48,10 @@ async def handle(
     if request.api_version >= BROKERS_FROM:
         if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
             return AddPartitionsToTxnResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-        results = [
-            await _add(broker, request, each)
-            async for each in broker.slices.each(message.transactions)
-        ]
+        results: list[AddPartitionsToTxnResult] = []
+        async for at in broker.slices.each(range(0, len(message.transactions), AT_ONCE), at_once=1):
+            some = message.transactions[at : at + AT_ONCE]
+            results += await asyncio.gather(*(_add(broker, request, each) for each in some))
         return AddPartitionsToTxnResponse(results_by_transaction=results)
     transaction = AddPartitionsToTxnTransaction(
         message.v3_and_below_transactional_id,

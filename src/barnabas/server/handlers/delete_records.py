@@ -1,7 +1,8 @@
 """DeleteRecords (key 21), versions 0-2; broker listeners.
 
 v2 flexible. The log start moves at once; whole segments below it go with the next retention run. The
-answer waits until `log-start-offset-checkpoint` says so durably, or for the time-out. Per partition:
+answer waits until `log-start-offset-checkpoint` says so durably and every follower on a live broker
+reports the same start, or for the time-out. Per partition:
 TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION (internal topics),
 NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR, POLICY_VIOLATION (compacted only), OFFSET_OUT_OF_RANGE,
 REQUEST_TIMED_OUT.
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 HIGH_WATERMARK: Final = -1
 NO_LOW_WATERMARK: Final = -1
+LOOK_AGAIN_MS: Final = 1_000
 
 
 async def handle(
@@ -61,16 +63,41 @@ async def handle(
                 # As it is now: another request may raise it behind the checkpoint that is awaited.
                 answer.low_watermark = hosted.log.log_start_offset
                 moved.append((hosted, answer))
+                broker.replication.expect_report(hosted)
     if moved:
-        in_time = await broker.keep_log_starts(message.timeout_ms)
-        for hosted, answer in moved:
-            error = hosted.error()
-            if error:
-                answer.low_watermark = NO_LOW_WATERMARK
-            elif not in_time:
-                error = ErrorCode.REQUEST_TIMED_OUT
-            answer.error_code = error
+        await _wait(broker, request, moved, message.timeout_ms)
     return DeleteRecordsResponse(topics=topics)
+
+
+async def _wait(
+    broker: Broker,
+    request: Request,
+    moved: list[tuple[HostedPartition, DeleteRecordsPartitionResult]],
+    timeout_ms: int,
+) -> None:
+    """Wait for the checkpoint and the followers, and put the outcome into the answers."""
+    replication, clock = broker.replication, broker.clock
+    deadline_ms = clock.monotonic_ms() + timeout_ms
+    in_time = await broker.keep_log_starts(timeout_ms)
+    behind = moved
+    while behind := [
+        (hosted, answer)
+        for hosted, answer in behind
+        if not hosted.error() and replication.low_watermark(hosted) < answer.low_watermark
+    ]:
+        left_ms = deadline_ms - clock.monotonic_ms()
+        if left_ms <= 0 or request.connection.gone:
+            break
+        await replication.low_watermark_change(min(left_ms, LOOK_AGAIN_MS))
+    for hosted, answer in moved:
+        lowest = replication.low_watermark(hosted)
+        error = hosted.error()
+        if error:
+            answer.low_watermark = NO_LOW_WATERMARK
+        elif not in_time or lowest < answer.low_watermark:
+            error = ErrorCode.REQUEST_TIMED_OUT
+            answer.low_watermark = min(answer.low_watermark, lowest)
+        answer.error_code = error
 
 
 async def _find(broker: Broker, name: str, index: int) -> HostedPartition | ErrorCode:

@@ -21,10 +21,12 @@ from barnabas.server.replicas.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
     NO_SESSION,
+    SESSION_IDS,
     FetchPartition,
     FetchSession,
     PartitionKey,
 )
+from barnabas.server.replicas.follower_fetch import FollowerFetch
 from barnabas.server.requests.dispatch import read_large
 from barnabas.server.scheduling.meter import Longest
 from barnabas.server.scheduling.time_slicing import LARGE_BYTES
@@ -41,8 +43,6 @@ SESSIONS_FROM: Final = 7
 REPLICA_STATE_FROM: Final = 15
 ISOLATION_LEVELS: Final = (READ_UNCOMMITTED, READ_COMMITTED)
 NO_LEADER_EPOCH: Final = -1
-SESSION_IDS: Final = (2**31 - 1) // 8 * 8
-"""Kafka's ids are below, an eighth for each shard of its cache."""
 
 
 def handle(broker: Broker, request: Request, message: FetchRequest | None = None) -> Payload | None:
@@ -82,9 +82,11 @@ def _begin(
         return _refuse(request, message, ErrorCode.UNKNOWN_SERVER_ERROR)
     if replica_id >= 0 and not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
         return _refuse_follower(request, message)
+    follower = None
     if replica_id >= 0:
         request.connection.promote()
-    found = _session(broker, version, message)
+        follower = FollowerFetch(broker, replica_id, message.replica_state.replica_epoch)
+    found = _session(broker, version, message, max(replica_id, -1))
     if isinstance(found, ErrorCode):
         throttle_ms = broker.quotas.fetched(request, 0) if broker.quotas.active else 0
         return encode(
@@ -100,7 +102,8 @@ def _begin(
         max_bytes=message.max_bytes,
         min_bytes=message.min_bytes,
         isolation_level=message.isolation_level,
-        replica_id=replica_id,
+        follower=follower,
+        rack=message.rack_id if broker.replication.selects_replicas else "",
     )
 
 
@@ -122,14 +125,14 @@ async def _large(
 
 
 def _session(
-    broker: Broker, version: int, message: FetchRequest
+    broker: Broker, version: int, message: FetchRequest, replica_id: int
 ) -> tuple[FetchSession, int, bool] | ErrorCode:
     """(session, the id the client is told, whether the answer lists every partition)."""
     uses_ids = version >= IDS_FROM
     now_ms = broker.clock.monotonic_ms()
     epoch = message.session_epoch
     if version >= SESSIONS_FROM and epoch not in (FINAL_EPOCH, INITIAL_EPOCH):
-        used = broker.sessions.use(message.session_id, epoch, uses_ids, now_ms)
+        used = broker.sessions.use(message.session_id, epoch, uses_ids, now_ms, replica_id)
         if isinstance(used, ErrorCode):
             return used
         for forgotten in message.forgotten_topics_data:
@@ -137,24 +140,22 @@ def _session(
                 used.forget((forgotten.topic_id if uses_ids else forgotten.topic, index))
         before = len(used.partitions)
         _put(used, message, uses_ids)
-        if (
-            len(used.partitions) > before
-            and broker.sessions.partitions > broker.sessions.partitions_max
-        ):
+        grown = len(used.partitions) > before
+        if grown and not broker.sessions.make_room(0, now_ms, follower=replica_id >= 0):
             broker.sessions.remove(used.id)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND  # the client begins anew
         if used.partitions:
             return used, used.id, False
         broker.sessions.remove(used.id)
-        return FetchSession(NO_SESSION, uses_ids, now_ms), NO_SESSION, True
+        return FetchSession(NO_SESSION, uses_ids, now_ms, replica_id), NO_SESSION, True
     if message.session_id != NO_SESSION:
-        broker.sessions.remove(message.session_id)
+        broker.sessions.release(message.session_id, replica_id)
     session: FetchSession | None = None
     if version >= SESSIONS_FROM and epoch == INITIAL_EPOCH:
         size = sum(len(topic.partitions) for topic in message.topics)
-        session = broker.sessions.create(size, uses_ids, now_ms)
+        session = broker.sessions.create(size, uses_ids, now_ms, replica_id)
     if session is None:
-        session = FetchSession(NO_SESSION, uses_ids, now_ms)
+        session = FetchSession(NO_SESSION, uses_ids, now_ms, replica_id)
     _put(session, message, uses_ids)
     return session, session.id, True
 
@@ -174,13 +175,16 @@ def _put(session: FetchSession, message: FetchRequest, uses_ids: bool) -> None:
             partition.offset = wanted.fetch_offset
             partition.max_bytes = wanted.partition_max_bytes
             epoch = wanted.current_leader_epoch
+            if epoch > partition.leader_epoch:
+                partition.high_watermark = -1  # it may have ignored the last response
             partition.leader_epoch = epoch if epoch >= 0 else NO_LEADER_EPOCH
+            partition.follower_log_start = wanted.log_start_offset
             partition.last_fetched_epoch = wanted.last_fetched_epoch
             session.put(key, partition)
 
 
 def _refuse_follower(request: Request, message: FetchRequest) -> Payload:
-    """A follower without ClusterAction: every partition is refused (facts/replication 3.1)."""
+    """A follower without ClusterAction: every partition is refused."""
     results = _all(request, message, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     return encode(request.api_version, request.correlation_id, NO_SESSION, ErrorCode.NONE, results)
 

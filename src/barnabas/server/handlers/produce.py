@@ -207,8 +207,8 @@ def _fast(
         return None
     log = hosted.log
     wait_for = appended.end_offset
-    committed = acks == ACKS_ALL or hosted.syncs_each
-    reached = hosted.replica.high_watermark if committed else log.written_offset
+    committed = acks == ACKS_ALL
+    reached = hosted.replica.high_watermark if committed else hosted.local_offset
     if wait_for <= reached:
         start = log.log_start_offset
         return _fast_response(request, head, 0, appended, start, throttle_ms)
@@ -217,7 +217,7 @@ def _fast(
     if committed:
         hosted.wait_committed(wait_for, waiter)
     else:
-        hosted.wait_written(wait_for, waiter)
+        hosted.wait_local(wait_for, waiter)
     return None
 
 

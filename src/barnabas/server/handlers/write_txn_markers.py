@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeAlias
 
 from barnabas.security.operations import Operation
-from barnabas.server.coordinators.markers import Marker, write_markers
+from barnabas.server.coordinators.markers import AppendedMarkers, Marker, Sender, append_markers
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.write_txn_markers_request import (
     WritableTxnMarker,
@@ -38,19 +38,30 @@ async def handle(
     """End transactions on the partitions led here."""
     allowed = broker.allowed.cluster
     denied = not (allowed(request, Operation.ALTER) or allowed(request, Operation.CLUSTER_ACTION))
+    from_broker = len(broker.image.cluster.brokers) > 1 and allowed(
+        request, Operation.CLUSTER_ACTION
+    )
+    sender = Sender.OTHER_BROKER if from_broker else Sender.CLIENT
     slices = broker.slices
-    results: dict[int, Errors] = {}
+    # All are appended before any is awaited, so that they are replicated together.
+    appended: list[tuple[int, AppendedMarkers]] = []
     async for each in slices.each(message.markers):
         places: Errors = {}
         async for topic in slices.each(each.topics):
             async for index in slices.each(topic.partition_indexes):
                 places[topic.name, index] = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        errors = places if denied else await write_markers(broker, _marker(each), places, own=False)
-        if errors:
-            there = results.setdefault(each.producer_id, errors)
-            if there is not errors:
-                async for place in slices.each(errors):
-                    there[place] = errors[place]
+        markers = AppendedMarkers(places, [])
+        if not denied:
+            markers = await append_markers(broker, _marker(each), places, sender)
+        if places:
+            appended.append((each.producer_id, markers))
+    results: dict[int, Errors] = {}
+    async for producer_id, markers in slices.each(appended):
+        errors = await markers.committed()
+        there = results.setdefault(producer_id, errors)
+        if there is not errors:
+            async for place in slices.each(errors):
+                there[place] = errors[place]
     return WriteTxnMarkersResponse(
         [await _result(broker, *result) async for result in slices.each(results.items())]
     )

@@ -1,7 +1,8 @@
-"""One Fetch on its way: read what is there, or wait until enough is (facts of Kafka's `FetchPurgatory`).
+"""`DelayedFetch`: one Fetch, which reads what is there or waits until there is enough.
 
-A fetch always works on a session. A request without one gets a session of its own for as long as
-it lasts, so that there is one way to read and one way to wait.
+A fetch always works on a session. A request without one gets a temporary session, so there is one
+way to read and one way to wait. Consumers read up to the high watermark or the last stable offset;
+followers read up to the written end, and their offsets move the high watermark.
 """
 
 from __future__ import annotations
@@ -30,16 +31,19 @@ from barnabas.server.replicas.fetch_sessions import (
 )
 from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.partition_table import Found
+from barnabas.server.replicas.selector import closest_replica
 from barnabas.server.requests.limits import FETCH_CROWDED_BYTES
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
+    from barnabas.server.replicas.follower_fetch import FollowerFetch
     from barnabas.server.requests.request import Payload, Request
 
 READ_UNCOMMITTED: Final = 0
 READ_COMMITTED: Final = 1
+FOLLOWERS_SERVE_FROM: Final = 11
 LEADERS_FROM: Final = 16
 
 
@@ -49,10 +53,11 @@ class DelayedFetch:
     __slots__ = (
         "_broker",
         "_finished",
+        "_follower",
         "_min_bytes",
         "_passes",
         "_reading",
-        "_replica_id",
+        "_rack",
         "_response_bytes",
         "_scheduled",
         "_timer",
@@ -75,7 +80,8 @@ class DelayedFetch:
         max_bytes: int,
         min_bytes: int,
         isolation_level: int,
-        replica_id: int,
+        follower: FollowerFetch | None,
+        rack: str,
     ) -> None:
         self._broker = broker
         self.request = request
@@ -83,15 +89,17 @@ class DelayedFetch:
         self.session_id = session_id
         self.full = full
         self.version = request.api_version
-        self.committed_only = isolation_level == READ_COMMITTED
+        self.committed_only = isolation_level == READ_COMMITTED and follower is None
         room = request.connection.responses.room
         self._response_bytes = min(
             max_bytes, broker.fetch_max_bytes, request.connection.memory.fetch_bytes(), room
         )
-        if broker.quotas.active and replica_id < 0:
+        if broker.quotas.active and follower is None:
             self._response_bytes = broker.quotas.fetch_bytes(request, self._response_bytes)
         self._min_bytes = min(min_bytes, self._response_bytes)
-        self._replica_id = replica_id
+        self._follower = follower
+        #: The consumer's rack, if it is to be sent to the closest replica.
+        self._rack = rack if follower is None else ""
         self._timer: Timer | None = None
         self._scheduled = False
         self._reading = False
@@ -103,6 +111,8 @@ class DelayedFetch:
 
     def start(self, max_wait_ms: int) -> Payload | None:
         """Answer at once when there is reason to, else park."""
+        if self._follower is not None:
+            max_wait_ms = self._broker.replication.max_wait_ms(self._follower.id, max_wait_ms)
         look = self.look()
         if not (look.cold or look.closed) and (
             look.enough or max_wait_ms <= 0 or not self.session.partitions
@@ -122,6 +132,7 @@ class DelayedFetch:
             over = self._time_over if meter is None else partial(meter.run, self._time_over)
             self._timer = self._broker.wait_for_peer(max_wait_ms, over)
             self.session.waiter = self._wake
+            self.session.hurry = self._hurry_soon
         return None
 
     def _may_park(self) -> bool:
@@ -206,7 +217,7 @@ class DelayedFetch:
         """Charge for what was found. The answer of who is above a quota: nothing, and nothing is noted as
         told. A new session begins with the next request."""
         throttle_ms = 0
-        if self._replica_id < 0:
+        if self._follower is None:
             throttle_ms = self._broker.quotas.fetched(self.request, about_size(look.results))
         if not throttle_ms:
             return None
@@ -227,7 +238,7 @@ class DelayedFetch:
         """Stop waiting: answered, or the client is gone."""
         self._finished = True
         if self.session.waiter == self._wake:  # else the client has another fetch parked by now
-            self.session.waiter = None
+            self.session.waiter = self.session.hurry = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -240,6 +251,10 @@ class DelayedFetch:
         """Answer with what is there."""
         self._time_over()
 
+    def _hurry_soon(self) -> None:
+        self.session.hurry = None
+        self._broker.call_soon(self._time_over)
+
     def abandon(self) -> None:
         """The client is gone."""
         self.cancel()
@@ -250,7 +265,7 @@ class DelayedFetch:
 
     def _enough_waiting(self) -> bool:
         """A cheap estimate, without reading, of whether `min_bytes` are there."""
-        if self._min_bytes <= 1:
+        if self._min_bytes <= 1 or self._follower is not None:
             return True
         total = 0
         for key in self.session.dirty:
@@ -273,6 +288,8 @@ class DelayedFetch:
         return False
 
     def _upper(self, hosted: HostedPartition) -> int:
+        if self._follower is not None:
+            return hosted.log.written_offset
         if self.committed_only:
             return hosted.last_stable_offset
         return hosted.replica.high_watermark
@@ -282,6 +299,8 @@ class DelayedFetch:
         session = self.session
         look = Look()
         session.news.clear()
+        if self._follower is not None:
+            self._follower.begin()
         for key in list(session.dirty):
             partition = session.partitions[key]
             hosted = self._find(key, partition)
@@ -298,7 +317,7 @@ class DelayedFetch:
             else:
                 result = self._examine(hosted, partition)
                 if not result.error and result.diverging is None:
-                    result = self._read(look, hosted, result)
+                    result = self._serve(look, hosted, result)
             look.results.append(result)
             look.taken += len(result.records)
             if result.error or result.diverging:
@@ -315,7 +334,7 @@ class DelayedFetch:
         return None if known is None else (known.leader, known.leader_epoch)
 
     def _examine(self, hosted: HostedPartition, partition: FetchPartition) -> FetchResult:
-        """Everything but the records: epochs, leadership, range (facts/replication 3.2, 7 to 14)."""
+        """Everything but the records: epochs, leadership, range."""
         replica, log = hosted.replica, hosted.log
         error = replica.check_epoch(partition.leader_epoch)
         if not error:
@@ -336,6 +355,8 @@ class DelayedFetch:
             diverging is None and partition.offset > log.end_offset
         ):
             return FetchResult(partition, ErrorCode.OFFSET_OUT_OF_RANGE)
+        if self._follower is not None and diverging is None:
+            self._follower.record(hosted, partition)
         return FetchResult(
             partition,
             ErrorCode.NONE,
@@ -346,10 +367,29 @@ class DelayedFetch:
             diverging=diverging,
         )
 
+    def _serve(self, look: Look, hosted: HostedPartition, result: FetchResult) -> FetchResult:
+        """Add the records, unless the reader is throttled or is sent to another replica."""
+        follower, wanted = self._follower, result.partition
+        if follower is not None:
+            if result.log_start_offset > wanted.log_start_offset >= 0 or (
+                hosted.followers_serve and result.high_watermark != wanted.high_watermark
+            ):
+                look.enough = True
+            if hosted.leader_throttled and follower.throttled(hosted):
+                return result
+        elif self._rack and hosted.replica.followers:
+            cluster = self._broker.image.cluster
+            closest = closest_replica(cluster, hosted.replica, self._rack, wanted.offset)
+            if closest >= 0:
+                result.preferred_replica = closest
+                look.enough = True
+                return result
+        return self._read(look, hosted, result)
+
     def _read(self, look: Look, hosted: HostedPartition, result: FetchResult) -> FetchResult:
         """Add the records; notes in `look` what has to be read on the executor."""
         partition = result.partition
-        upper = result.last_stable_offset if self.committed_only else result.high_watermark
+        upper = self._end(result)
         budget = self._response_bytes - look.taken
         first = not look.taken and not look.cold
         if partition.offset < upper and min(partition.max_bytes, self._response_bytes) < 0:
@@ -384,6 +424,13 @@ class DelayedFetch:
         result.fill(found)
         return result
 
+    def _end(self, result: FetchResult) -> int:
+        """The offset up to which this reader may read."""
+        hosted = result.partition.hosted
+        if self._follower is not None and hosted is not None:
+            return hosted.log.written_offset
+        return result.last_stable_offset if self.committed_only else result.high_watermark
+
     def _storage_failed(
         self, partition: FetchPartition, hosted: HostedPartition, failure: Exception
     ) -> FetchResult:
@@ -399,7 +446,7 @@ class DelayedFetch:
         return ErrorCode.KAFKA_STORAGE_ERROR
 
     def _find(self, key: PartitionKey, partition: FetchPartition) -> Found:
-        """The partition's replica here, or why it cannot be read (facts/replication 3.2, 1 to 6)."""
+        """The partition's replica here, or why it cannot be read."""
         broker = self._broker
         hosted = partition.hosted
         if hosted is None or hosted.gone:
@@ -412,7 +459,7 @@ class DelayedFetch:
                 name = partition.topic = topic.name
             elif name is None:
                 return ErrorCode.UNKNOWN_TOPIC_ID
-            if not broker.allowed.topic(self.request, Operation.READ, name or ""):
+            if not self._may_read(name or ""):
                 # Before anything else: who may not read it does not learn whether it exists.
                 self.session.bind(key, None)
                 return ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -424,19 +471,32 @@ class DelayedFetch:
                 return self._storage_error() if found is ErrorCode.KAFKA_STORAGE_ERROR else found
             self.session.bind(key, found)
             return found
-        if not broker.allowed.topic(self.request, Operation.READ, hosted.topic):
+        if not self._may_read(hosted.topic):
             return ErrorCode.TOPIC_AUTHORIZATION_FAILED
         return hosted
 
+    def _may_read(self, topic: str) -> bool:
+        """A follower has shown ClusterAction, and needs no more."""
+        if self._follower is not None:
+            return True
+        return self._broker.allowed.topic(self.request, Operation.READ, topic)
+
     def _check_reader(self, hosted: HostedPartition, partition: FetchPartition) -> ErrorCode:
-        """Leadership, and whether a follower belongs to the replica set (3.2, 9 and 10)."""
-        replica = hosted.replica
-        if not replica.is_leader and (self.version < 11 or self._replica_id >= 0):
+        """Followers read from the leader; consumers from v11 on also from an in-sync follower."""
+        replica, follower = hosted.replica, self._follower
+        if not replica.is_leader and (
+            self.version < FOLLOWERS_SERVE_FROM
+            or follower is not None
+            or replica.node_id not in replica.isr
+            or replica.leader_id < 0
+            or hosted.log.blocked
+        ):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        others = self._replica_id in replica.replicas and self._replica_id != replica.leader_id
-        if self._replica_id >= 0 and not others:
-            if partition.leader_epoch >= 0:
-                return ErrorCode.UNKNOWN_LEADER_EPOCH
+        if follower is None:
+            return ErrorCode.NONE
+        if follower.id not in replica.followers and partition.leader_epoch >= 0:
+            return ErrorCode.UNKNOWN_LEADER_EPOCH
+        if follower.id not in replica.followers or follower.stale:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return ErrorCode.NONE
 
@@ -446,7 +506,10 @@ class DelayedFetch:
         told: list[FetchResult] = []
         for result in results:
             partition = result.partition
-            count(result)
+            if self._follower is None:
+                count(result)
+            elif partition.hosted is not None and result.records:
+                self._follower.sent(partition.hosted, len(result.records))
             key: PartitionKey = (
                 (partition.topic_id if session.uses_ids else partition.topic or ""),
                 partition.index,
@@ -455,15 +518,14 @@ class DelayedFetch:
             if (
                 self.full
                 or news
+                or result.preferred_replica >= 0
                 or result.high_watermark != partition.high_watermark
                 or result.log_start_offset != partition.log_start_offset
             ):
                 told.append(result)
             partition.high_watermark = -1 if result.error else result.high_watermark
             partition.log_start_offset = result.log_start_offset
-            unread = not result.error and partition.offset < (
-                result.last_stable_offset if self.committed_only else result.high_watermark
-            )
+            unread = not result.error and partition.offset < self._end(result)
             session.served(key, told=news, unread=unread)
         return told
 

@@ -121,13 +121,13 @@ class DelayedProduce:
                 continue
             if hosted.gone:  # while the records of another partition were checked: nobody tells
                 outcome.appended = Appended(hosted.gone)
-            elif acks == ACKS_ALL or hosted.syncs_each:
+            elif acks == ACKS_ALL:
                 if end > hosted.replica.high_watermark:
                     self._waiting += 1
                     hosted.wait_committed(end, _Part(self, outcome, deadline_ms))
-            elif end > hosted.log.written_offset:
+            elif end > hosted.local_offset:
                 self._waiting += 1
-                hosted.wait_written(end, _Part(self, outcome, deadline_ms))
+                hosted.wait_local(end, _Part(self, outcome, deadline_ms))
         return self._waiting > 0
 
     def reached(self, outcome: Outcome, error: ErrorCode) -> None:

@@ -19,7 +19,11 @@ from barnabas.log.errors import LogDamaged
 from barnabas.log.manager import LogManager
 from barnabas.metadata.features import MV_DIRECTORY_ASSIGNMENT
 from barnabas.metadata.image import MetadataImage, Partition
-from barnabas.metadata.image.partition import DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED
+from barnabas.metadata.image.partition import (
+    DIRECTORY_LOST,
+    DIRECTORY_MIGRATING,
+    DIRECTORY_UNASSIGNED,
+)
 from barnabas.server.controller.topics import made_when_used
 
 log = logging.getLogger("barnabas.server")
@@ -165,6 +169,8 @@ class DirectoryAssignments:
                 continue
             partition = topic.partitions.get(key[1])
             directory = home.meta.directory_id
+            if key in self._manager.incomplete and partition and len(partition.replicas) > 1:
+                directory = DIRECTORY_LOST
             told = None if partition is None else partition.directory(self._node_id)
             if directory is not None and told is not None and told != directory:
                 report.setdefault(directory, []).append((topic.id, key[1]))

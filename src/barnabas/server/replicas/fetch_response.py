@@ -45,6 +45,7 @@ class FetchResult:
         "leader",
         "log_start_offset",
         "partition",
+        "preferred_replica",
         "records",
     )
 
@@ -72,6 +73,8 @@ class FetchResult:
         self.diverging = diverging
         #: (leader id, leader epoch) for a client that holds an outdated one (KIP-951).
         self.leader = leader
+        #: The follower that the consumer is sent to (KIP-392).
+        self.preferred_replica = -1
 
     def fill(self, found: ReadResult) -> None:
         """Take the records that were found, and what a reader has to filter of them."""
@@ -210,7 +213,7 @@ def _partition(
             if flexible:
                 out.append(0)
     if version >= 11:
-        out += b"\xff\xff\xff\xff"  # preferred read replica: none
+        out += _COUNT.pack(result.preferred_replica)
     records = result.records
     if flexible:
         write_uvarint(out, len(records) + 1)

@@ -24,6 +24,8 @@ NO_SESSION: Final = 0
 FINAL_EPOCH: Final = -1
 INITIAL_EPOCH: Final = 0
 MAX_EPOCH: Final = 2147483647
+#: Kafka's ids are below this, an eighth for each shard of its cache.
+SESSION_IDS: Final = MAX_EPOCH // 8 * 8
 
 PartitionKey = tuple[bytes | str, int]
 
@@ -37,6 +39,7 @@ class FetchPartition:
     """One partition of a fetch: what the client asked, and what it was last told."""
 
     __slots__ = (
+        "follower_log_start",
         "high_watermark",
         "hosted",
         "index",
@@ -57,6 +60,7 @@ class FetchPartition:
         self.max_bytes = 0
         self.leader_epoch = -1
         self.last_fetched_epoch = -1
+        self.follower_log_start = -1
         self.high_watermark = -1
         self.log_start_offset = -1
         self.hosted: HostedPartition | None = None
@@ -69,16 +73,20 @@ class FetchSession:
         "created_ms",
         "dirty",
         "epoch",
+        "hurry",
         "id",
         "news",
         "partitions",
+        "replica_id",
         "used_ms",
         "uses_ids",
         "waiter",
     )
 
-    def __init__(self, session_id: int, uses_ids: bool, now_ms: int) -> None:
+    def __init__(self, session_id: int, uses_ids: bool, now_ms: int, replica_id: int = -1) -> None:
         self.id = session_id
+        #: The follower that it belongs to; negative for a consumer's.
+        self.replica_id = replica_id
         self.uses_ids = uses_ids
         self.created_ms = now_ms
         self.used_ms = now_ms
@@ -89,6 +97,8 @@ class FetchSession:
         self.news: set[PartitionKey] = set()
         #: Called when something changed while a fetch of this session is parked.
         self.waiter: Callable[[], None] | None = None
+        #: Ends the wait of the parked fetch.
+        self.hurry: Callable[[], None] | None = None
 
     def notify(self, key: PartitionKey) -> None:
         """The partition has news: more readable data, another start, another leader, gone."""
@@ -107,7 +117,7 @@ class FetchSession:
                 old.hosted.unwatch(self, key)
         self.partitions[key] = partition
         if partition.hosted is not None:
-            partition.hosted.watch(self, key)
+            self._watch(partition.hosted, key)
         self.dirty[key] = None
 
     def bind(self, key: PartitionKey, hosted: HostedPartition | None) -> None:
@@ -118,7 +128,13 @@ class FetchSession:
                 partition.hosted.unwatch(self, key)
             partition.hosted = hosted
             if hosted is not None:
-                hosted.watch(self, key)
+                self._watch(hosted, key)
+
+    def _watch(self, hosted: HostedPartition, key: PartitionKey) -> None:
+        if self.replica_id >= 0:
+            hosted.watch_as_follower(self, key)
+        else:
+            hosted.watch(self, key)
 
     def forget(self, key: PartitionKey) -> None:
         """Drop a partition; harmless when it is not there."""
@@ -145,7 +161,11 @@ class FetchSession:
         self.partitions.clear()
         self.dirty.clear()
         self.news.clear()
-        self.waiter = None
+        self.waiter = self.hurry = None
+
+
+def _rank(session: FetchSession) -> tuple[bool, int, int]:
+    return session.replica_id >= 0, len(session.partitions), session.id
 
 
 class FetchSessionCache:
@@ -181,44 +201,73 @@ class FetchSessionCache:
         """It waits no longer."""
         self._passing -= len(session.partitions)
 
-    def create(self, size: int, uses_ids: bool, now_ms: int) -> FetchSession | None:
-        """A new session for `size` partitions, or `None` when the cache has no room for it."""
+    def create(
+        self, size: int, uses_ids: bool, now_ms: int, replica_id: int = -1
+    ) -> FetchSession | None:
+        """A new session for `size` partitions, or `None` when the cache has no room for it.
+
+        A follower's session is privileged: it evicts those of consumers, and they never evict it
+        while it is in use.
+        """
         if self._slots <= 0 or size > self.partitions_max:
             return None
-        over = self.partitions + size - self.partitions_max
-        while over > 0:
-            idle = self._idle(now_ms)
-            if idle is None:
-                return None
-            over -= len(idle.partitions)
-            self.remove(idle.id)
-        if len(self._sessions) >= self._slots and not self._evict_for(size, now_ms):
+        follower = replica_id >= 0
+        if not self.make_room(size, now_ms, follower=follower):
             return None
+        if len(self._sessions) >= self._slots:
+            victim = self._idle(now_ms) or self._smaller(size, now_ms, follower=follower)
+            if victim is None:
+                return None
+            self.remove(victim.id)
         session_id = 0
         while session_id == 0 or session_id in self._sessions:
-            session_id = 1 + self._random_below(MAX_EPOCH)
-        session = FetchSession(session_id, uses_ids, now_ms)
+            session_id = 1 + self._random_below(SESSION_IDS - 1)
+        session = FetchSession(session_id, uses_ids, now_ms, replica_id)
         self._sessions[session_id] = session
         return session
+
+    def make_room(self, size: int, now_ms: int, *, follower: bool) -> bool:
+        """Evict sessions until `size` more partitions fit; false when they do not."""
+        over = self.partitions + size - self.partitions_max
+        while over > 0:
+            victim = self._idle(now_ms)
+            if victim is None and follower:
+                consumers = [s for s in self._sessions.values() if s.replica_id < 0]
+                victim = max(consumers, key=_rank) if consumers else None
+            if victim is None:
+                return False
+            over -= len(victim.partitions)
+            self.remove(victim.id)
+        return True
 
     def _idle(self, now_ms: int) -> FetchSession | None:
         """The least recently used, if that may go."""
         oldest = next(iter(self._sessions.values()))
         return oldest if now_ms - oldest.used_ms > MIN_EVICTION_MS else None
 
-    def _evict_for(self, size: int, now_ms: int) -> bool:
-        idle = self._idle(now_ms)
-        if idle is not None:
-            self.remove(idle.id)
-            return True
-        evictable = [s for s in self._sessions.values() if now_ms - s.created_ms > MIN_EVICTION_MS]
+    def _smaller(self, size: int, now_ms: int, *, follower: bool) -> FetchSession | None:
+        """The session in use that has to give way to a newcomer, if any."""
+        evictable = [
+            s
+            for s in self._sessions.values()
+            if now_ms - s.created_ms > MIN_EVICTION_MS or (follower and s.replica_id < 0)
+        ]
         if not evictable:
-            return False
-        lowest = min(evictable, key=lambda s: (len(s.partitions), s.id))
-        if len(lowest.partitions) > size:
-            return False
-        self.remove(lowest.id)
-        return True
+            return None
+        lowest = min(evictable, key=_rank)
+        return lowest if _rank(lowest)[:2] <= (follower, size) else None
+
+    def hurry(self, replica_id: int) -> None:
+        """Answer the parked fetches of a follower now."""
+        for session in list(self._sessions.values()):
+            if session.replica_id == replica_id and session.hurry is not None:
+                session.hurry()
+
+    def release(self, session_id: int, replica_id: int) -> None:
+        """End a session at a client's request. A consumer can't end a follower's."""
+        session = self._sessions.get(session_id)
+        if session is not None and (session.replica_id < 0 or replica_id >= 0):
+            self.remove(session_id)
 
     def remove(self, session_id: int) -> None:
         """End a session; harmless when unknown."""
@@ -227,11 +276,11 @@ class FetchSessionCache:
             session.close()
 
     def use(
-        self, session_id: int, epoch: int, uses_ids: bool, now_ms: int
+        self, session_id: int, epoch: int, uses_ids: bool, now_ms: int, replica_id: int = -1
     ) -> FetchSession | ErrorCode:
         """The session of an incremental request, its epoch checked and advanced."""
         session = self._sessions.get(session_id)
-        if session is None:
+        if session is None or session.replica_id != replica_id:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if session.epoch != epoch:
             return ErrorCode.INVALID_FETCH_SESSION_EPOCH

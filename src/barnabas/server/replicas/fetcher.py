@@ -301,7 +301,7 @@ class ReplicaFetcher:
             forgotten_topics_data=[ForgottenTopic("", *each) for each in forgotten.items()],
         )
         if version >= REPLICA_STATE_FROM:
-            request.replica_state = ReplicaState(broker.node_id, broker.epoch)
+            request.replica_state = ReplicaState(broker.node_id, broker.broker_epoch)
         else:
             request.replica_id = broker.node_id
         return request
@@ -326,7 +326,11 @@ class ReplicaFetcher:
         for topic in response.responses:
             for data in topic.partitions:
                 followed = self.partitions.get((topic.topic_id, data.partition_index))
-                if followed is None or not followed.sent or not self._take_partition(followed, data):
+                if (
+                    followed is None
+                    or not followed.sent
+                    or not self._take_partition(followed, data)
+                ):
                     continue
                 hosted = followed.hosted
                 if hosted.safe_offset < hosted.log.end_offset:

@@ -65,7 +65,7 @@ class IsrManager:
         isr = replica.proposed_isr
         assert isr is not None
         epochs = {follower.id: follower.broker_epoch for follower in replica.followers.values()}
-        epochs[replica.node_id] = self._broker.epoch
+        epochs[replica.node_id] = self._broker.broker_epoch
         data = PartitionData(
             hosted.index,
             replica.leader_epoch,
@@ -101,7 +101,7 @@ class IsrManager:
         for (topic_id, _), proposal in batch.items():
             topics.setdefault(topic_id, []).append(proposal.data)
         request = AlterPartitionRequest(
-            broker.node_id, broker.epoch, [TopicData(*topic) for topic in topics.items()]
+            broker.node_id, broker.broker_epoch, [TopicData(*topic) for topic in topics.items()]
         )
         try:
             response = await broker.controller.send(request, answered.AlterPartitionResponse)

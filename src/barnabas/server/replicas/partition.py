@@ -1,10 +1,11 @@
-"""One partition that this node holds: a replica's decisions bound to its log, and those who wait."""
+"""`HostedPartition`: one replica on this node, with its log, its readers and its waiting writers."""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
+from barnabas.quotas.replication import is_listed
 from barnabas.records.compression import Codec
 from barnabas.records.validate import KEEP_CODEC, ProduceRules
 from barnabas.wire.errors import ErrorCode
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
     from barnabas.config.log_config import LogConfig
     from barnabas.log.log import Log
     from barnabas.partition.replica import Replica
-    from barnabas.server.replicas.fetch_sessions import PartitionKey
+    from barnabas.server.replicas.fetch_sessions import FetchSession, PartitionKey
     from barnabas.server.replicas.topic_counters import TopicCounters
 
 #: compression.type -> (codec, the LogConfig field with its level).
@@ -51,17 +52,23 @@ class HostedPartition:
 
     __slots__ = (
         "_acks",
+        "_followers",
+        "_local_acks",
+        "_offered",
         "_validate_all",
         "_watchers",
-        "_written_acks",
         "awaited",
         "counters",
+        "follower_throttled",
+        "followers_serve",
         "gone",
         "index",
+        "leader_throttled",
         "log",
         "produced_as",
         "replica",
         "rules",
+        "synced",
         "syncs_each",
         "topic",
         "topic_id",
@@ -80,14 +87,24 @@ class HostedPartition:
         #: directory failed; NONE while it is served.
         self.gone = ErrorCode.NONE
         self._acks: deque[tuple[int, Waiter]] = deque()
-        self._written_acks: deque[tuple[int, Waiter]] = deque()
+        self._local_acks: deque[tuple[int, Waiter]] = deque()
         #: Where it enters itself when an acknowledgement begins to wait: a node's partitions share one.
         self.awaited: dict[HostedPartition, None] = {}
         self._watchers: dict[tuple[int, PartitionKey], Watcher] = {}
+        #: The fetch sessions of followers, which read up to the written end.
+        self._followers: dict[tuple[int, PartitionKey], FetchSession] = {}
+        #: The written end that they were last told of.
+        self._offered = log.written_offset
+        #: Consumers read from followers, so these must learn of a new high watermark at once.
+        self.followers_serve = False
         self._validate_all = validate_all
         self.rules = produce_rules(log.config, validate_all=validate_all)
+        self.synced = False
         #: flush.messages=1: Kafka syncs before it answers, acks=1 too.
-        self.syncs_each = log.config.flush_messages <= 1
+        self.syncs_each = False
+        self.leader_throttled = False
+        self.follower_throttled = False
+        self._adopt(log.config)
         #: Its keys in `Partitions.produced_by_id` and `produced_by_name`.
         self.produced_as: tuple[bytes, ...] = ()
         log.on_progress = self.progress
@@ -96,6 +113,18 @@ class HostedPartition:
     def config(self) -> LogConfig:
         """The effective topic configuration."""
         return self.log.config
+
+    @property
+    def safe_offset(self) -> int:
+        """End of what this replica counts as stored: synced, or in page-cache mode written."""
+        return self.log.durable_offset if self.synced else self.log.written_offset
+
+    @property
+    def local_offset(self) -> int:
+        """End of what `wait_local` no longer waits for."""
+        if self.syncs_each or (self.synced and self.log.follower):
+            return self.log.durable_offset
+        return self.log.written_offset
 
     @property
     def last_stable_offset(self) -> int:
@@ -119,7 +148,14 @@ class HostedPartition:
         """Adopt changed topic configs, from the next batch on."""
         self.log.update_config(config)
         self.rules = produce_rules(config, validate_all=self._validate_all)
+        self._adopt(config)
+
+    def _adopt(self, config: LogConfig) -> None:
+        node_id = self.replica.node_id
+        self.synced = config.ack_mode == "synced"
         self.syncs_each = config.flush_messages <= 1
+        self.leader_throttled = is_listed(config.leader_throttled_replicas, self.index, node_id)
+        self.follower_throttled = is_listed(config.follower_throttled_replicas, self.index, node_id)
 
     def lead(
         self,
@@ -128,12 +164,17 @@ class HostedPartition:
         partition_epoch: int,
         replicas: tuple[int, ...],
         isr: tuple[int, ...],
+        now_ms: int = 0,
     ) -> None:
         """Adopt what the metadata log says about the partition."""
         log, replica = self.log, self.replica
         was_leader = replica.is_leader
-        if replica.apply(leader, leader_epoch, partition_epoch, replicas, isr, log.end_offset):
-            log.begin_epoch(leader_epoch, log.end_offset)
+        end = log.end_offset
+        if replica.apply(leader, leader_epoch, partition_epoch, replicas, isr, end, now_ms):
+            log.begin_epoch(leader_epoch, end)
+        log.follower = not replica.is_leader
+        if log.follower and leader >= 0:
+            log.drop_empty_epoch()
         if was_leader and not replica.is_leader:
             self.fail_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.progress()
@@ -146,9 +187,10 @@ class HostedPartition:
         self._acks.append((offset, waiter))
         self.awaited[self] = None
 
-    def wait_written(self, offset: int, waiter: Waiter) -> None:
-        """Tell `waiter` when everything below `offset` is in the log's files (acks=1)."""
-        self._written_acks.append((offset, waiter))
+    def wait_local(self, offset: int, waiter: Waiter) -> None:
+        """Tell `waiter` when this replica holds everything below `offset`: as acks=1 promises on the
+        leader, as `safe_offset` on a follower."""
+        self._local_acks.append((offset, waiter))
         self.awaited[self] = None
 
     def watch(self, watcher: Watcher, key: PartitionKey) -> None:
@@ -158,18 +200,25 @@ class HostedPartition:
     def unwatch(self, watcher: Watcher, key: PartitionKey) -> None:
         """Stop telling `watcher`."""
         self._watchers.pop((id(watcher), key), None)
+        self._followers.pop((id(watcher), key), None)
+
+    def watch_as_follower(self, session: FetchSession, key: PartitionKey) -> None:
+        """As `watch`, and also tell of records that are not committed yet."""
+        self._followers[(id(session), key)] = session
 
     def progress(self) -> None:
-        """The log's written or durable end moved: answer and wake whom that concerns."""
+        """An end of this log or of a follower's moved: answer and wake whom that concerns."""
         log = self.log
-        waiting = self._written_acks
+        if self._followers and log.written_offset != self._offered:
+            self._offered = log.written_offset
+            self.wake_followers()
+        waiting = self._local_acks
         if waiting:
-            written = log.written_offset
-            while waiting and waiting[0][0] <= written:
+            local = self.local_offset
+            while waiting and waiting[0][0] <= local:
                 waiting.popleft()[1].reached(self, ErrorCode.NONE)
-        config = log.config
-        safe = log.durable_offset if config.ack_mode == "synced" else log.written_offset
-        if self.replica.advance(safe, config.min_insync_replicas):
+        safe = log.durable_offset if self.synced else log.written_offset
+        if not log.blocked and self.replica.advance(safe, log.config.min_insync_replicas):
             log.high_watermark = self.replica.high_watermark
             self._committed()
 
@@ -178,20 +227,34 @@ class HostedPartition:
         waiting = self._acks
         readers = len(self._watchers)
         if 0 < readers <= FEW_READERS:
-            self.changed()
+            self._wake_readers()
         while waiting and waiting[0][0] <= high_watermark:
             waiting.popleft()[1].reached(self, ErrorCode.NONE)
         if readers > FEW_READERS:
-            self.changed()
+            self._wake_readers()
+        if self.followers_serve:
+            self.wake_followers()
+        elif self._followers:
+            for (_, key), session in self._followers.items():
+                session.dirty[key] = None  # it goes with their next response
 
     def changed(self) -> None:
         """Tell everybody who reads here to look again."""
+        self.wake_followers()
+        self._wake_readers()
+
+    def wake_followers(self) -> None:
+        """Have the followers' fetches look at this partition again."""
+        for (_, key), session in self._followers.items():
+            session.notify(key)
+
+    def _wake_readers(self) -> None:
         for (_, key), watcher in list(self._watchers.items()):
             watcher.notify(key)
 
     def expire(self, now_ms: int) -> None:
         """Answer acknowledgements whose time is over; their data stays in the log."""
-        for waiting in (self._acks, self._written_acks):
+        for waiting in (self._acks, self._local_acks):
             if waiting and any(waiter.deadline_ms <= now_ms for _, waiter in waiting):
                 keep = [entry for entry in waiting if entry[1].deadline_ms > now_ms]
                 late = [entry for entry in waiting if entry[1].deadline_ms <= now_ms]
@@ -206,10 +269,11 @@ class HostedPartition:
         self.fail_waiting(error)
         self.changed()
         self._watchers.clear()
+        self._followers.clear()
 
     def fail_waiting(self, error: ErrorCode) -> None:
         """Answer every waiting acknowledgement with `error`."""
-        for waiting in (self._acks, self._written_acks):
+        for waiting in (self._acks, self._local_acks):
             entries = list(waiting)
             waiting.clear()
             for _, waiter in entries:
@@ -218,7 +282,7 @@ class HostedPartition:
     @property
     def waiting(self) -> bool:
         """Whether acknowledgements wait here."""
-        return bool(self._acks or self._written_acks)
+        return bool(self._acks or self._local_acks)
 
 
 def produce_rules(config: LogConfig, *, validate_all: bool) -> ProduceRules:

@@ -28,6 +28,8 @@ class Partitions:
         self._load = load
         #: Told of each partition before it is served.
         self.on_open: Callable[[HostedPartition], None] = lambda _: None
+        #: Told of each partition that is served no more.
+        self.on_drop: Callable[[HostedPartition], None] = lambda _: None
         self._hosted: dict[tuple[str, int], HostedPartition] = {}
         #: Those at which an acknowledgement has waited since the last `expire`.
         self._awaited: dict[HostedPartition, None] = {}
@@ -95,6 +97,7 @@ class Partitions:
                     if known.get(head) is hosted:
                         del known[head]
             hosted.stop(error)
+            self.on_drop(hosted)
 
     def close(self) -> None:
         """The node stops: nobody appends any more, not even clients that were gone before and whose

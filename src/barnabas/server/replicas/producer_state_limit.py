@@ -58,13 +58,22 @@ class ProducerStateLimit:
         self._count += room
         return room
 
-    def admit_marker(self, hosted: HostedPartition, producer_id: int, *, own: bool) -> bool:
+    def admit_marker(
+        self, hosted: HostedPartition, producer_id: int, *, own: bool, peer: bool = False
+    ) -> bool:
         """Whether a marker may be written. Those of the node's `own` coordinator always may, and so
-        may all that end something."""
+        may all that end something.
+
+        The coordinator of another broker (`peer`) could not ask this node for room, and its
+        transaction never ends without the marker: it gets as much again as the limit.
+        """
         if hosted.log.producers.knows(producer_id):
             return True
-        self._count += own
-        return own or self._admit_stranger(hosted.topic, hosted.index, producer_id)
+        issued = 0 <= producer_id < self._broker.image.producer_ids.next_producer_id
+        if own or (peer and issued and self._count < 2 * self._limit):
+            self._count += 1
+            return True
+        return self._admit_stranger(hosted.topic, hosted.index, producer_id)
 
     def admit_transaction(self, producer_id: int, places: Iterable[tuple[str, int]]) -> bool:
         """Whether partitions may join a transaction: each will remember its marker."""

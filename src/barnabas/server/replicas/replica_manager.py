@@ -1,7 +1,11 @@
-"""Which partitions live on this node: the metadata image on one side, the log directories on the other.
+"""`ReplicaManager`: keeps the partitions in this node's log directories in step with the metadata.
 
-Replay of the metadata log is the only way in: a partition is opened, reconfigured, led or removed
-because the image says so.
+A partition is created, opened, reconfigured, led, followed or removed only because the image says
+so. A partition with one replica opens on first use; a replicated one opens at once.
+
+A replica that has lost committed records (an empty disk, a missing or shortened log) is
+*incomplete*: it refuses to lead, and its directory is reported as lost so that the controller elects
+another. That ends when its leader has taken it back into the ISR.
 """
 
 from __future__ import annotations
@@ -9,9 +13,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.config import topics
 from barnabas.config.broker import BrokerConfig
@@ -22,9 +27,15 @@ from barnabas.log.log import Log
 from barnabas.log.manager import LogManager
 from barnabas.log.names import LOG_STARTS
 from barnabas.log.writer import LogWriter
+from barnabas.metadata.features import MV_DIRECTORY_ASSIGNMENT
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, TOPIC
-from barnabas.metadata.image.partition import Partition
+from barnabas.metadata.image.partition import (
+    DIRECTORY_LOST,
+    NO_LEADER,
+    Partition,
+    directory_reserved,
+)
 from barnabas.partition.replica import Replica
 from barnabas.server.controller.topics import made_when_used
 from barnabas.server.replicas.directory_assignments import may_be_away
@@ -40,7 +51,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-T = TypeVar("T")
+Key = tuple[str, int]
+Isr = tuple[int, ...]
+Spawn = Callable[[Coroutine[Any, Any, None]], None]
 
 #: Partitions made by one job of the executor. Each of its threads has so many files open at once,
 #: which `host.limits` must have left them.
@@ -53,6 +66,13 @@ RENAMES: Final = 16
 RENAMES_AT_STOP: Final = 2_048
 #: New partitions whose directories a start or a stop waits for: each takes about a millisecond.
 AWAITED: Final = 256
+#: Replicated partitions that are opened, and after a crash recovered, at the same time.
+OPENERS: Final = 3
+
+INCOMPLETE: Final = (
+    "%s-%d has lost committed records on this disk. It will not lead until it has copied them from "
+    "another replica; if there is none, set unclean.leader.election.enable=true on the topic"
+)
 
 
 class ReplicaManager:
@@ -62,6 +82,10 @@ class ReplicaManager:
         self.config = config
         #: Told when the node's own configuration is another one.
         self.on_config: Callable[[], None] = _nothing
+        #: Told of a partition whenever its leader, epoch or ISR may have changed.
+        self.on_role: Callable[[HostedPartition], None] = lambda _: None
+        #: Told of a leader's former and proposed ISR when the metadata has settled the proposal.
+        self.on_isr: Callable[[HostedPartition, Isr, Isr], None] = lambda *_: None
         self.partitions = Partitions(self._locate, self._load)
         self.counters = TopicTable()
         self._manager = manager
@@ -82,6 +106,10 @@ class ReplicaManager:
         """Done when there are none; made when somebody waits for that."""
         self._made_after: dict[tuple[str, int], bytes] = {}
         """New partitions, with topic id, whose name is still that of a partition being retired."""
+        self._to_open: OrderedDict[Key, None] = OrderedDict()
+        self._openers = 0
+        self._spawn: Spawn | None = None
+        """Set while replicated partitions are opened without being asked for."""
 
     @property
     def writer(self) -> LogWriter:
@@ -111,40 +139,45 @@ class ReplicaManager:
                 self.partitions.drop(topic.name, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 self._retire(topic.name, index)
             self.counters.forget(topic.name)
+        node_id = self.config.node_id
         for topic_id, change in delta.topics.changed.items():
             name = new.topics.by_id[topic_id].name
             changed = change.changed_partitions if change.base.partitions else {}
             for index, partition in changed.items():
-                hosted = self.partitions.opened(name, index)
-                if hosted is not None:
-                    _lead(hosted, partition)
+                before = change.base.partitions.get(index)
+                if node_id not in partition.replicas:
+                    if before is not None and node_id in before.replicas:
+                        self.partitions.drop(name, index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                        self._retire(name, index)
+                elif (hosted := self.partitions.opened(name, index)) is not None:
+                    self._lead(hosted, partition)
         if old.provenance.offset >= 0:  # else it is what was there when the node started
             self._prepare(delta.topics)
 
     def _prepare(self, delta: TopicsDelta) -> None:
         """Make the directories of new partitions, so that their first use need not."""
         for topic_id, change in delta.changed.items():
-            if made_when_used(change.base.name):
-                continue
             name, before, node_id = change.base.name, change.base.partitions, self.config.node_id
             for index, partition in change.changed_partitions.items():
-                if node_id in partition.replicas and index not in before:
-                    self._new[name, index] = topic_id
+                if node_id not in partition.replicas or _made_late(name, partition):
+                    continue
+                key = (name, index)
+                if index not in before or node_id not in before[index].replicas:
+                    self._new[key] = topic_id
+                elif len(partition.replicas) > 1 and key not in self._new:
+                    self._open_soon(key)
         self._work()
 
     async def make_missing(self) -> None:
         """Make the replicas that are in no directory: a crash came between their creation and that
         of their files, or the directory they were in is used no more. Not while one is offline:
         they may be there. Very many are made while the node serves."""
+        self._find_incomplete()
         if self._manager.any_offline:
             return
-        for topic in self._image.topics.by_id.values():
-            if made_when_used(topic.name):
-                continue
-            for index, partition in topic.partitions.items():
-                key = (topic.name, index)
-                if self.config.node_id in partition.replicas and key not in self._manager.homes:
-                    self._new[key] = topic.id
+        for key, topic_id, partition in self._own():
+            if key not in self._manager.homes and not _made_late(key[0], partition):
+                self._new[key] = topic_id
         for key in islice(self._new, AWAITED):
             log.warning("%s-%s is in no log directory: it begins anew", *key)
         more = len(self._new) - AWAITED
@@ -153,6 +186,16 @@ class ReplicaManager:
             log.warning("%s more partitions are in no log directory and begin anew", more)
         else:
             await self.settled()
+
+    def _own(self) -> list[tuple[Key, bytes, Partition]]:
+        """The partitions that have a replica here, with their topic ids."""
+        node_id = self.config.node_id
+        return [
+            ((topic.name, index), topic.id, partition)
+            for topic in self._image.topics.by_id.values()
+            for index, partition in topic.partitions.items()
+            if node_id in partition.replicas
+        ]
 
     async def stop(self) -> None:
         """Finish the work on directories. Of very many new partitions most are left to the next
@@ -184,10 +227,15 @@ class ReplicaManager:
             self._retire_now(next(iter(self._leaving)))
         while self._jobs < JOBS and (some := self._next_new()):
             self._jobs += 1
-            self._manager.prepare(some, self._job_done)
+            self._manager.prepare(some, partial(self._made, [key for key, _, _ in some]))
         if not self._jobs and self._idle is not None:
             self._idle.set_result(None)
             self._idle = None
+
+    def _made(self, keys: list[Key]) -> None:
+        for key in keys:
+            self._open_soon(key)
+        self._job_done()
 
     def _job_done(self) -> None:
         self._jobs -= 1
@@ -199,12 +247,14 @@ class ReplicaManager:
             key = next(iter(self._new))
             topic = self._image.topics.by_id.get(self._new.pop(key))
             partition = None if topic is None else topic.partitions.get(key[1])
-            if topic is None or partition is None:
-                continue  # deleted since
+            if topic is None or partition is None or self.config.node_id not in partition.replicas:
+                continue  # deleted or moved away since
             if key in self._retiring:
                 self._made_after[key] = topic.id
             elif key not in self._manager.homes:
                 some.append((key, topic.id, self._assigned(partition)))
+            else:
+                self._open_soon(key)
         return some
 
     def _assigned(self, partition: Partition) -> LogDirectory | None:
@@ -231,8 +281,15 @@ class ReplicaManager:
         # Logs that recovery or retention opened belong to no hosted partition yet.
         for (topic, index), opened in self._manager.logs.items():
             if topic in names:
-                target = self.partitions.opened(topic, index) or opened
-                target.update_config(self.log_config(topic))
+                hosted = self.partitions.opened(topic, index)
+                (hosted or opened).update_config(self.log_config(topic))
+                if hosted is not None and len(hosted.replica.replicas) > 1:
+                    self._reconfigured(hosted)
+
+    def _reconfigured(self, hosted: HostedPartition) -> None:
+        if hosted.synced and hosted.log.durable_offset < hosted.log.written_offset:
+            self.writer.flush(hosted.log, lambda _: None)  # it was in page-cache mode
+        self._lead_again(hosted)
 
     def has_files(self, topic: str, index: int) -> bool:
         """Whether the partition has been used on this node."""
@@ -282,7 +339,7 @@ class ReplicaManager:
         topic = self._image.topics.by_name.get(name)
         if topic is None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        opened = await self._open(name, index)
+        opened = await self._open_or_replace(name, index)
         if opened.topic_id is not None and opened.topic_id != topic.id:
             # Left by a topic of the same name whose deletion was cut off.
             log.warning("%s-%s on disk belongs to a deleted topic; it is set aside", name, index)
@@ -294,6 +351,16 @@ class ReplicaManager:
         if partition is None or topic.id not in self._image.topics.by_id:
             self._retire(name, index)
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        if self.config.node_id not in partition.replicas:
+            self._retire(name, index)
+        if (name, index) in self._retiring:
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if self._manager.logs.get((name, index)) is not opened:
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # removed while it was opened
+        if (name, index) in self._manager.incomplete and len(partition.replicas) > 1:
+            self._manager.on_made([(name, index)])
+            if self._manager.incomplete[name, index] > opened.end_offset:
+                log.warning(INCOMPLETE, name, index)
         # Recovery or retention may have opened it long ago, or while its configs changed.
         opened.update_config(self.log_config(name))
         replica = Replica(self.config.node_id, name, topic.id, index)
@@ -304,8 +371,22 @@ class ReplicaManager:
             self.counters.of(name),
             validate_all=self.config.validation == "full",
         )
-        _lead(hosted, partition)
+        self._lead(hosted, partition)
         return hosted
+
+    async def _open_or_replace(self, name: str, index: int) -> Log:
+        """A replica that is too damaged to open is set aside and copied anew from another broker."""
+        try:
+            return await self._open(name, index)
+        except StorageError as error:
+            partition = self._image.topics.partition(name, index)
+            others = () if partition is None else set(partition.isr) - {self.config.node_id}
+            if not (others and isinstance(error.__cause__, LogDamaged)):
+                raise
+        log.warning("%s-%s is set aside as -stray and copied again from its leader", name, index)
+        await self._set_aside(name, index)
+        self._manager.incomplete[name, index] = 0
+        return await self._open(name, index)
 
     async def _open(self, name: str, index: int) -> Log:
         topic = self._image.topics.by_name.get(name)
@@ -338,6 +419,129 @@ class ReplicaManager:
     def keep_log_starts(self, done: Callable[[], None]) -> None:
         """Checkpoint the log starts; `done` once that is durable, or its directory failed."""
         self._manager.checkpoints.write(LOG_STARTS, done)
+
+    # -- roles -----------------------------------------------------------------------------------
+
+    def open_replicated(self, spawn: Spawn) -> None:
+        """From now on open every partition that has other replicas, those led here first."""
+        self._spawn = spawn
+        own = sorted(self._own(), key=lambda each: each[2].leader != self.config.node_id)
+        for key, _, _ in own:
+            if key not in self._new:
+                self._open_soon(key)
+
+    def stop_opening(self) -> None:
+        """The node stops."""
+        self._spawn = None
+        self._to_open.clear()
+
+    def _open_soon(self, key: Key) -> None:
+        partition = self._image.topics.partition(*key)
+        if self._spawn is None or partition is None or len(partition.replicas) < 2:
+            return
+        if self.partitions.get(*key) is None:
+            self._to_open[key] = None
+            if self._openers < OPENERS:
+                self._openers += 1
+                self._spawn(self._open_queued())
+
+    async def _open_queued(self) -> None:
+        try:
+            while self._to_open:
+                await self.partitions.open(*self._to_open.popitem(last=False)[0])
+        finally:
+            self._openers -= 1
+
+    def _lead(self, hosted: HostedPartition, partition: Partition) -> None:
+        """Take the role that the metadata gives. During a truncation that waits until it is over."""
+        replica = hosted.replica
+        if hosted.log.blocked:
+            return
+        leader = partition.leader
+        if self._is_incomplete(hosted, partition) and leader == replica.node_id:
+            leader = NO_LEADER
+        isr, proposed = replica.isr, replica.proposed_isr
+        hosted.lead(
+            leader,
+            partition.leader_epoch,
+            partition.partition_epoch,
+            partition.replicas,
+            partition.isr,
+            self._manager.clock.monotonic_ms(),
+        )
+        if proposed is not None and replica.proposed_isr is None:
+            self.on_isr(hosted, isr, proposed)
+        self.on_role(hosted)
+
+    def _lead_again(self, hosted: HostedPartition) -> None:
+        topic = self._image.topics.by_id.get(hosted.topic_id)
+        if not hosted.gone and topic is not None:
+            self._lead(hosted, topic.partitions[hosted.index])
+
+    async def truncate(self, hosted: HostedPartition, offset: int, *, full: bool) -> None:
+        """Cut a follower's log at `offset`, or with `full` restart it there. Raises `StorageError`."""
+        own, replica = hosted.log, hosted.replica
+        if offset < replica.high_watermark:
+            text = "%s-%d loses the committed offsets from %d to %d: its leader does not have them"
+            log.warning(text, hosted.topic, hosted.index, offset, replica.high_watermark - 1)
+        ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+
+        def done(error: Exception | None) -> None:
+            if error is None and own.offline is None:
+                own.high_watermark = max(own.high_watermark, own.log_start_offset)
+                replica.high_watermark = own.high_watermark
+                if own.segments[-1].size:
+                    # A response that is still being sent from this file must not find other
+                    # records in the place of those that were cut off.
+                    own.roll()
+                self._lead_again(hosted)
+            if not ended.done():
+                ended.set_result(error)
+            self._job_done()
+
+        self._jobs += 1  # a stop waits for it
+        self._manager.truncate(own, offset, done, full=full)
+        error = await ended
+        if error is not None:
+            raise StorageError(str(error))
+
+    # -- incomplete replicas ---------------------------------------------------------------------
+
+    def _find_incomplete(self) -> None:
+        """At the start: replicas whose directory is gone. Short logs are found when they open."""
+        manager = self._manager
+        for key, _, partition in self._own():
+            if len(partition.replicas) < 2:
+                continue
+            directory = partition.directory(self.config.node_id) or DIRECTORY_LOST
+            if key not in manager.homes:
+                committed = max(
+                    (home.high_watermarks.get(key, 0) for home in manager.live), default=0
+                )
+                if committed:
+                    manager.incomplete[key] = committed
+            if directory == DIRECTORY_LOST or not (
+                directory_reserved(directory) or manager.directory_of(directory)
+            ):
+                manager.incomplete.setdefault(key, 0)
+
+    def _is_incomplete(self, hosted: HostedPartition, partition: Partition) -> bool:
+        """Whether the replica still is; if it is no longer, the controller is told."""
+        key, node_id = (hosted.topic, hosted.index), self.config.node_id
+        if key not in self._manager.incomplete:
+            return False
+        # The report of a lost directory takes a replica out of the ISR. Only the leader puts it back.
+        reported = (
+            partition.directory(node_id) == DIRECTORY_LOST
+            or self._image.features.version < MV_DIRECTORY_ASSIGNMENT
+        )
+        caught_up = reported and node_id in partition.isr and partition.leader not in (node_id, -1)
+        last_resort = hosted.config.unclean_leader_election and partition.leader in (node_id, -1)
+        if not (caught_up or last_resort or len(partition.replicas) == 1):
+            return True
+        del self._manager.incomplete[key]
+        self._manager.on_made([key])
+        return False
 
     # -- removal ---------------------------------------------------------------------------------
 
@@ -387,17 +591,15 @@ class ReplicaManager:
         await future
 
     async def set_strays_aside(self) -> None:
-        """Rename what the metadata does not know, so that it is neither served nor lost."""
+        """Rename what the metadata does not know, so that it is neither served nor lost, and delete
+        replicas that were moved away. Only with an image that has caught up."""
+        for key in list(self._manager.homes):
+            partition = self._image.topics.partition(*key)
+            if partition is not None and self.config.node_id not in partition.replicas:
+                self._retire(*key)
         for topic, index in self.strays():
             log.warning("%s-%s is in no metadata; it is set aside as -stray", topic, index)
             await self._set_aside(topic, index)
-
-    async def recover_all(self) -> int:
-        """Open every partition that was not stopped cleanly; returns how many."""
-        unrecovered = self._manager.unrecovered()
-        for topic, index in unrecovered:
-            await self.partitions.open(topic, index)
-        return len(unrecovered)
 
     def directory_failed(self, path: str) -> None:
         """A log directory is offline: its partitions answer KAFKA_STORAGE_ERROR from now on."""
@@ -411,11 +613,6 @@ def _nothing() -> None:
     return
 
 
-def _lead(hosted: HostedPartition, partition: Partition) -> None:
-    hosted.lead(
-        partition.leader,
-        partition.leader_epoch,
-        partition.partition_epoch,
-        partition.replicas,
-        partition.isr,
-    )
+def _made_late(topic: str, partition: Partition) -> bool:
+    """Whether a partition gets its files only when it is used."""
+    return made_when_used(topic) and len(partition.replicas) == 1

@@ -104,7 +104,10 @@ class Replication:
 
     def _read_limits(self) -> None:
         config = self._broker.config
-        for side, throttle in (("leader", self.leader_throttle), ("follower", self.follower_throttle)):
+        for side, throttle in (
+            ("leader", self.leader_throttle),
+            ("follower", self.follower_throttle),
+        ):
             limit = config.get_int_or_none(f"{side}.replication.throttled.rate")
             throttle.limit = UNLIMITED if limit is None else limit
 
@@ -226,7 +229,7 @@ class Replication:
         for follower in hosted.replica.followers.values():
             known = brokers.get(follower.id)
             if known is not None and not known.fenced:
-                lowest = min(lowest, follower.log_start_offset)
+                lowest = min(lowest, max(follower.log_start_offset, 0))
         return lowest
 
     def low_watermark_moved(self) -> None:

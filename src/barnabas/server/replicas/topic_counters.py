@@ -13,6 +13,8 @@ FIELDS: Final = (
     "failed_produces",
     "fetches",
     "produces",
+    "replication_bytes_in",
+    "replication_bytes_out",
 )
 
 
@@ -32,6 +34,9 @@ class TopicCounters:
         self.failed_produces = 0
         self.fetches = 0
         self.failed_fetches = 0
+        #: Received from leaders and sent to followers; not part of `bytes_in` and `bytes_out`.
+        self.replication_bytes_in = 0
+        self.replication_bytes_out = 0
 
     def add(self, other: TopicCounters) -> None:
         """Take over the counts of another."""

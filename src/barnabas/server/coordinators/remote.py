@@ -1,0 +1,166 @@
+"""Transaction requests to other brokers: markers to leaders, verification to coordinators.
+
+A broker answers the requests of a connection one by one. So there is one request in flight for each
+broker and kind, and everything that comes up meanwhile shares the next one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
+
+from barnabas.client.errors import ClientError
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages.add_partitions_to_txn_request import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnTransaction,
+)
+from barnabas.wire.messages.add_partitions_to_txn_response import AddPartitionsToTxnResponse
+from barnabas.wire.messages.write_txn_markers_request import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
+from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersResponse
+
+if TYPE_CHECKING:
+    from barnabas.client.internode import Peer
+    from barnabas.server.broker import Broker
+    from barnabas.server.coordinators.markers import Marker, Place
+
+T = TypeVar("T")
+Errors = dict[tuple[str, int], ErrorCode]
+
+#: A request takes no more transactions once it names so many partitions.
+PARTITIONS_PER_REQUEST: Final = 2_000
+_CODES: Final = {int(code): code for code in ErrorCode}
+
+
+class _Entry(NamedTuple, Generic[T]):
+    key: Hashable
+    """What the response names it by. A request has each key once."""
+    item: T
+    places: Sequence[tuple[str, int]]
+    result: asyncio.Future[Errors]
+
+
+class _Batcher(Generic[T]):
+    """`send` makes one request of items, and returns the errors of each by its key."""
+
+    def __init__(
+        self,
+        broker: Broker,
+        purpose: str,
+        send: Callable[[Peer, list[T]], Awaitable[dict[Hashable, Errors]]],
+    ) -> None:
+        self._broker = broker
+        self._purpose = purpose
+        self._send = send
+        self._queues: dict[int, list[_Entry[T]]] = {}
+
+    async def ask(self, broker_id: int, key: Hashable, item: T, places: Sequence[Place]) -> Errors:
+        """An error for each of `places`; NETWORK_EXCEPTION where the broker gave no answer."""
+        entry = _Entry(key, item, places, asyncio.get_running_loop().create_future())
+        if broker_id not in self._queues:
+            self._queues[broker_id] = []
+            self._broker.spawn(self._drain(broker_id))
+        self._queues[broker_id].append(entry)
+        return await entry.result
+
+    async def _drain(self, broker_id: int) -> None:
+        try:
+            while self._queues[broker_id]:
+                batch = self._take(broker_id)
+                try:
+                    peer = self._broker.replication.shared_peer(broker_id, self._purpose)
+                    answers = await self._send(peer, [entry.item for entry in batch])
+                except (ClientError, KafkaError):
+                    answers = {}
+                    batch += self._queues[broker_id]  # their leader may be another by now
+                    self._queues[broker_id] = []
+                for entry in batch:
+                    _answer(entry, answers.get(entry.key, {}))
+        finally:
+            del self._queues[broker_id]
+
+    def _take(self, broker_id: int) -> list[_Entry[T]]:
+        batch: dict[Hashable, _Entry[T]] = {}
+        later: list[_Entry[T]] = []
+        partitions = 0
+        for entry in self._queues[broker_id]:
+            if entry.key in batch or partitions >= PARTITIONS_PER_REQUEST:
+                later.append(entry)
+            else:
+                batch[entry.key] = entry
+                partitions += len(entry.places)
+        self._queues[broker_id] = later
+        return list(batch.values())
+
+
+def _answer(entry: _Entry[T], errors: Errors) -> None:
+    if not entry.result.done():
+        missing = ErrorCode.NETWORK_EXCEPTION
+        entry.result.set_result({place: errors.get(place, missing) for place in entry.places})
+
+
+class RemoteTransactions:
+    """The requests of this broker's transactions to other brokers."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._markers = _Batcher(broker, "txn-marker-sender", _send_markers)
+        self._additions = _Batcher(broker, "add-partitions-manager", _send_additions)
+
+    async def write_markers(self, leader: int, marker: Marker, places: Sequence[Place]) -> Errors:
+        """Have `leader` write and commit a marker in each of `places`."""
+        topics: dict[str, list[int]] = {}
+        for topic, index in places:
+            topics.setdefault(topic, []).append(index)
+        item = WritableTxnMarker(
+            marker.producer_id,
+            marker.producer_epoch,
+            marker.commit,
+            [WritableTxnMarkerTopic(*topic) for topic in topics.items()],
+            marker.coordinator_epoch,
+            marker.transaction_version,
+        )
+        return await self._markers.ask(leader, marker.producer_id, item, places)
+
+    async def add_partitions(
+        self, coordinator: int, transaction: AddPartitionsToTxnTransaction
+    ) -> Errors:
+        """Have `coordinator` add partitions to a transaction, or verify that they are in it."""
+        places = [(topic.name, index) for topic in transaction.topics for index in topic.partitions]
+        key = transaction.transactional_id
+        return await self._additions.ask(coordinator, key, transaction, places)
+
+
+async def _send_markers(peer: Peer, markers: list[WritableTxnMarker]) -> dict[Hashable, Errors]:
+    response = await peer.request(WriteTxnMarkersRequest(markers), WriteTxnMarkersResponse)
+    return {
+        marker.producer_id: {
+            (topic.name, each.partition_index): _code(each.error_code)
+            for topic in marker.topics
+            for each in topic.partitions
+        }
+        for marker in response.markers
+    }
+
+
+async def _send_additions(
+    peer: Peer, transactions: list[AddPartitionsToTxnTransaction]
+) -> dict[Hashable, Errors]:
+    request = AddPartitionsToTxnRequest(transactions=transactions)
+    response = await peer.request(request, AddPartitionsToTxnResponse)
+    return {
+        result.transactional_id: {
+            (topic.name, each.partition_index): _code(each.partition_error_code)
+            for topic in result.topic_results
+            for each in topic.results_by_partition
+        }
+        for result in response.results_by_transaction
+    }
+
+
+def _code(number: int) -> ErrorCode:
+    return _CODES.get(number, ErrorCode.UNKNOWN_SERVER_ERROR)
