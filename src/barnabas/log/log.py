@@ -80,6 +80,7 @@ class Log:
         "log_start_offset",
         "mark_dirty",
         "marks",
+        "moving",
         "now_ms",
         "offline",
         "on_progress",
@@ -94,6 +95,7 @@ class Log:
         "settled_base",
         "snapshot_position",
         "snapshots",
+        "switching",
         "sync",
         "topic",
         "topic_id",
@@ -148,6 +150,10 @@ class Log:
         self.offline: OSError | None = None
         self.blocked = False
         """A truncation is under way: nothing may be appended."""
+        self.moving = False
+        """It is being copied to another log directory: compaction has to leave it alone."""
+        self.switching = False
+        """The last step of that: so do retention and checkpoints."""
         self.follower = False
         """It takes whatever its leader took, even a batch larger than `segment.bytes`."""
         self.on_progress: Callable[[], None] | None = None
@@ -355,6 +361,15 @@ class Log:
             done(StorageError(f"{self.path} is offline"))
         if self.on_progress is not None:
             self.on_progress()
+
+    def move_to(self, path: str) -> None:
+        """Go on with the identical files in another partition directory."""
+        for segment in self.segments:
+            segment.forget(self.pool)
+            segment.path = path + segment.path[len(self.path) :]
+        self.path = path
+        self.directory = sys.intern(path.rpartition("/")[0])
+        self.replaced += 1
 
     def block(self) -> None:
         """Nothing may be appended until `start` is called again (see `blocked`)."""

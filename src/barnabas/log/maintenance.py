@@ -149,7 +149,9 @@ class LogMaintenance:
         logs = [
             log
             for log in some
-            if log.offline is None and not log.blocked and log.recovery_point < _settled(log)
+            if log.offline is None
+            and not (log.blocked or log.switching)
+            and log.recovery_point < _settled(log)
         ]
         self._rolled.clear()
 
@@ -165,7 +167,7 @@ class LogMaintenance:
     def retain(self, log: Log, high_watermark: int | None = None) -> None:
         """Retention of one log, up to its high watermark."""
         manager = self._manager
-        if log.offline is not None or log.blocked or self._stopping:
+        if log.offline is not None or log.blocked or log.switching or self._stopping:
             return
         mark = log.high_watermark if high_watermark is None else high_watermark
         if log.disk_base < log.bases[0]:

@@ -120,7 +120,7 @@ class LogManager:
         return [directory for directory in self.directories if directory.offline is None]
 
     def moves_in(self, partition: TopicPartition) -> bool:
-        """Whether a live directory has a `-future` replica, left by a Kafka that was moving it."""
+        """Whether a live directory has a `-future` replica, left by an unfinished move."""
         head = f"/{partition[0]}-{partition[1]}."
         return any(head in path for home in self.live for path in home.futures)
 
@@ -277,6 +277,15 @@ class LogManager:
         `file.delete.delay.ms`. `done(None)` after the rename; harmless when it is not there."""
         self._retire(topic, partition, names.DELETE_DIR, done)
 
+    def pin(self, key: TopicPartition) -> None:
+        """Put off a deletion of an open log until `unpin`."""
+        self._opening[key] = []
+
+    def unpin(self, key: TopicPartition) -> None:
+        """End `pin`."""
+        for waiting in self._opening.pop(key):
+            waiting(self.logs.get(key), None)
+
     def keep_one(
         self, partition: TopicPartition, keep: LogDirectory, drop: LogDirectory, done: Done
     ) -> None:
@@ -308,6 +317,8 @@ class LogManager:
             self.writer.release(log, released)
 
         def released() -> None:
+            nonlocal home
+            home = self.homes.get(key, home)  # a move may have ended meanwhile
             if log.offline is not None:
                 done(StorageError(f"{home.path} is offline"))
             else:

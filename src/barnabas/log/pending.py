@@ -64,6 +64,7 @@ class SyncState:
         "kept_bytes",
         "kept_from",
         "new_names",
+        "paused",
         "queued",
         "released",
         "rolled",
@@ -75,6 +76,8 @@ class SyncState:
     def __init__(self) -> None:
         self.busy = False
         """A write round that includes the log is on the executor."""
+        self.paused = False
+        """No write round may include the log until `LogWriter.resume`."""
         self.syncing = False
         """The sync round on the executor includes the log."""
         self.held = 0

@@ -131,6 +131,17 @@ class LogWriter:
         log.sync.held -= 1
         _call_released(log)
 
+    def resume(self, log: Log) -> None:
+        """Write a log again whose `sync.paused` was set."""
+        log.sync.paused = False
+        _call_released(log)
+        if self._dirty and not self._scheduled:
+            self._scheduled = True
+            self._schedule(self._drain)
+        waiting, self._want_room = self._want_room, []
+        for then in waiting:
+            then()
+
     @property
     def full(self) -> bool:
         """Whether appends to a log whose `sync.busy` is set should wait (`when_room`): the executor
@@ -155,7 +166,7 @@ class LogWriter:
         heavy: list[Log] = []
         total = 0
         for log in logs:
-            if log.sync.busy:
+            if log.sync.busy or log.sync.paused:
                 self._dirty.append(log)  # `_wrote` schedules again when its round ends
             elif log.offline is None:
                 tail = log.plain_tail()

@@ -187,7 +187,7 @@ class LogCleaner:
         manager.clock.call_later(1, lambda: self._survey(left, found))
 
     def _judge(self, log: Log, found: list[tuple[Log, selection.Candidate]]) -> None:
-        if log.offline is not None or log.blocked:
+        if log.offline is not None or log.blocked or log.moving:
             return
         home = self._manager.homes[log.topic, log.partition]
         try:
@@ -281,7 +281,7 @@ class LogCleaner:
         return (
             self._manager.logs.get(run.key) is log
             and log.offline is None
-            and not log.blocked
+            and not (log.blocked or log.moving)
             and log.replaced == run.replaced
         )
 

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from barnabas.log.directory import LogDirectory
     from barnabas.log.usage import DirectoryUsage
     from barnabas.server.broker import Broker
+    from barnabas.server.replicas.directory_moves import Move
     from barnabas.server.requests.request import Request
 
 #: A look at the files of a partition costs as much as so many elements, and takes a thread from logs.
@@ -63,6 +64,12 @@ async def _directory(
             if key in home.partitions
         }
     broker.slices.expect(DISK_ELEMENTS * len(partitions))
+    futures = {
+        key: move
+        for key, move in broker.replication.moves.moves.items()
+        if move.target is home and key not in partitions and (asked is None or key in asked)
+    }
+    partitions.update({key: move.path for key, move in futures.items()})
     try:
         usage = await broker.executor.run(lambda: measure(home.disk, home.path, partitions))
     except OSError:
@@ -70,7 +77,7 @@ async def _directory(
     return DescribeLogDirsResult(
         ErrorCode.NONE,
         home.path,
-        await _topics(broker, usage),
+        await _topics(broker, usage, futures),
         usage.total,
         usage.usable,
         broker.image.features.version >= MV_CORDONED_LOG_DIRS
@@ -78,17 +85,29 @@ async def _directory(
     )
 
 
-async def _topics(broker: Broker, usage: DirectoryUsage) -> list[DescribeLogDirsTopic]:
+async def _topics(
+    broker: Broker, usage: DirectoryUsage, futures: dict[TopicPartition, Move]
+) -> list[DescribeLogDirsTopic]:
     slices = broker.slices
     indexes: dict[str, list[int]] = {}
     async for name, index in slices.each(usage.sizes):
         indexes.setdefault(name, []).append(index)
     topics = []
     async for name in slices.each(await slices.sorted([*indexes])):
-        # No lag: no log of a leader ends below its high watermark.
         partitions = [
-            DescribeLogDirsPartition(index, usage.sizes[name, index], offset_lag=0)
+            _partition(broker, (name, index), usage.sizes[name, index], futures.get((name, index)))
             async for index in slices.each(sorted(indexes[name]))
         ]
         topics.append(DescribeLogDirsTopic(name, partitions))
     return topics
+
+
+def _partition(
+    broker: Broker, key: TopicPartition, size: int, move: Move | None
+) -> DescribeLogDirsPartition:
+    """Only a copy lags: no log ends below its own high watermark."""
+    hosted, lag = broker.partitions.opened(*key), 0
+    if move is not None and hosted is not None:
+        copied = max(hosted.log.log_start_offset, move.copy.offset if move.copy else 0)
+        lag = max(0, hosted.log.end_offset - copied)
+    return DescribeLogDirsPartition(key[1], size, lag, is_future_key=move is not None)

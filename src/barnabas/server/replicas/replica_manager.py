@@ -106,10 +106,17 @@ class ReplicaManager:
         """Done when there are none; made when somebody waits for that."""
         self._made_after: dict[tuple[str, int], bytes] = {}
         """New partitions, with topic id, whose name is still that of a partition being retired."""
+        self.preferred: dict[Key, LogDirectory] = {}
+        """Where AlterReplicaLogDirs wants replicas that are not on this broker yet."""
         self._to_open: OrderedDict[Key, None] = OrderedDict()
         self._openers = 0
         self._spawn: Spawn | None = None
         """Set while replicated partitions are opened without being asked for."""
+
+    @property
+    def logs(self) -> LogManager:
+        """The logs in this node's directories."""
+        return self._manager
 
     @property
     def writer(self) -> LogWriter:
@@ -138,6 +145,7 @@ class ReplicaManager:
             for index in topic.partitions:
                 self.partitions.drop(topic.name, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 self._retire(topic.name, index)
+                self.preferred.pop((topic.name, index), None)
             self.counters.forget(topic.name)
         node_id = self.config.node_id
         for topic_id, change in delta.topics.changed.items():
@@ -237,6 +245,11 @@ class ReplicaManager:
             self._open_soon(key)
         self._job_done()
 
+    def begin_job(self) -> Callable[[], None]:
+        """Work on a log's files begins that a stop has to wait for; returns what ends it."""
+        self._jobs += 1
+        return self._job_done
+
     def _job_done(self) -> None:
         self._jobs -= 1
         asyncio.get_running_loop().call_soon(self._work)
@@ -252,7 +265,7 @@ class ReplicaManager:
             if key in self._retiring:
                 self._made_after[key] = topic.id
             elif key not in self._manager.homes:
-                some.append((key, topic.id, self._assigned(partition)))
+                some.append((key, topic.id, self._place(key, partition)))
             else:
                 self._open_soon(key)
         return some
@@ -260,6 +273,11 @@ class ReplicaManager:
     def _assigned(self, partition: Partition) -> LogDirectory | None:
         """The live directory that the metadata has for this node's replica, if it has one."""
         return self._manager.directory_of(partition.directory(self.config.node_id))
+
+    def _place(self, key: Key, partition: Partition) -> LogDirectory | None:
+        """Where a replica is to be made; None: wherever there are the fewest."""
+        preferred = self.preferred.pop(key, None)
+        return preferred if preferred and preferred.offline is None else self._assigned(partition)
 
     def _reconfigure(self, delta: MetadataDelta) -> None:
         assert delta.configs is not None
@@ -402,7 +420,7 @@ class ReplicaManager:
             else:
                 future.set_exception(error or StorageError())
 
-        directory = self._assigned(topic.partitions[index])
+        directory = self._place((name, index), topic.partitions[index])
         config = self.log_config(name)
         self._manager.create(name, index, config, topic.id, done, directory=directory)
         try:
@@ -497,9 +515,9 @@ class ReplicaManager:
                 self._lead_again(hosted)
             if not ended.done():
                 ended.set_result(error)
-            self._job_done()
+            job_done()
 
-        self._jobs += 1  # a stop waits for it
+        job_done = self.begin_job()
         self._manager.truncate(own, offset, done, full=full)
         error = await ended
         if error is not None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.partition.replica import NO_LEADER
 from barnabas.quotas.replication import UNLIMITED, Throttle
+from barnabas.server.replicas.directory_moves import DirectoryMoves
 from barnabas.server.replicas.isr import IsrManager
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -47,6 +48,7 @@ class Replication:
         self.leader_throttle = Throttle(*window)
         self.follower_throttle = Throttle(*window)
         self.isr = IsrManager(broker)
+        self.moves = DirectoryMoves(broker, manager, manager.logs)
         #: By leader and fetcher number.
         self.fetchers: dict[tuple[int, int], ReplicaFetcher] = {}
         self._fetchers_per_leader = max(1, config.get_int("num.replica.fetchers"))
@@ -67,6 +69,8 @@ class Replication:
         for hosted in self._broker.partitions:
             self._role_changed(hosted)
         self._manager.open_replicated(self._broker.spawn)
+        if any(home.futures for home in self._manager.logs.live):
+            self._broker.spawn(self.moves.resume())
         self._check_later()
 
     def stop(self) -> None:
@@ -101,6 +105,11 @@ class Replication:
                 hosted.progress()
                 hosted.wake_followers()
         self.low_watermark_moved()
+
+    @property
+    def incomplete_replicas(self) -> int:
+        """Replicas that have lost committed records and have not caught up."""
+        return len(self._manager.logs.incomplete)
 
     def _read_limits(self) -> None:
         config = self._broker.config

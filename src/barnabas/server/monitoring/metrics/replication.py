@@ -1,0 +1,63 @@
+"""Metrics of replication: the ISR, fetchers, throttles and replicated bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from barnabas.server.broker import Broker
+from barnabas.server.monitoring.metrics.exposition import counter, gauge, head, text
+
+
+def replication(broker: Broker) -> Iterator[str]:
+    """What this broker does as a leader and as a follower."""
+    state = broker.replication
+    name = "kafka_server_replicamanager"
+    yield counter(f"{name}_isrshrinks_total", "Times that lag shrank an ISR.", state.isr.shrinks)
+    yield counter(f"{name}_isrexpands_total", "Times that an ISR grew.", state.isr.expands)
+    yield counter(
+        f"{name}_failedisrupdates_total", "ISR changes that were refused.", state.isr.failures
+    )
+    counters = [broker.topic_counters.gone, *(each for _, each in broker.topic_counters.items())]
+    name = "kafka_server_brokertopicmetrics"
+    received = sum(each.replication_bytes_in for each in counters)
+    yield counter(f"{name}_replicationbytesin_total", "Bytes fetched from leaders.", received)
+    sent = sum(each.replication_bytes_out for each in counters)
+    yield counter(f"{name}_replicationbytesout_total", "Bytes sent to followers.", sent)
+    for side, throttle in (
+        ("leader", state.leader_throttle),
+        ("follower", state.follower_throttle),
+    ):
+        about = f"Bytes of throttled replicas, as their {side}."
+        yield counter(f"barnabas_{side}_replication_throttled_bytes_total", about, throttle.total)
+    yield gauge(
+        "barnabas_incomplete_replicas",
+        "Replicas that lost committed records and have not caught up.",
+        state.incomplete_replicas,
+    )
+    yield from _fetchers(broker)
+
+
+def _fetchers(broker: Broker) -> Iterator[str]:
+    fetchers = list(broker.replication.fetchers.items())
+    most = failed = 0
+    name = "kafka_server_fetcherlagmetrics_consumerlag"
+    if fetchers:
+        yield head(name, "gauge", "Offsets that a follower is behind; only for those that are.")
+    for (leader_id, number), fetcher in fetchers:
+        client = text(f"ReplicaFetcherThread-{number}-{leader_id}")
+        for followed in list(fetcher.partitions.values()):
+            hosted = followed.hosted
+            lag = hosted.replica.leader_high_watermark - hosted.log.end_offset
+            most = max(most, lag)
+            failed += followed.failure is not None
+            if lag <= 0:
+                yield ""
+                continue
+            labels = f'clientId={client},topic={text(hosted.topic)},partition="{hosted.index}"'
+            yield f"{name}{{{labels}}} {lag}\n"
+    for suffix, about, value in (
+        ("maxlag", "The largest lag of a follower here, in offsets.", most),
+        ("failedpartitionscount", "Partitions that fail to replicate; see the log.", failed),
+    ):
+        name = f"kafka_server_replicafetchermanager_{suffix}"
+        yield f'{head(name, "gauge", about)}{name}{{clientId="Replica"}} {value}\n'

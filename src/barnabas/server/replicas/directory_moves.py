@@ -1,0 +1,232 @@
+"""`DirectoryMoves`: moves replicas between the log directories of this broker, one at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from barnabas.log import names
+from barnabas.log.moving import CHUNK_BYTES, POLL_MS, FileCopy, LogMove, SourceFailed
+from barnabas.metadata.features import MV_DIRECTORY_ASSIGNMENT
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages.assign_replicas_to_dirs_request import (
+    AssignReplicasToDirsRequest,
+    DirectoryData,
+    PartitionData,
+    TopicData,
+)
+from barnabas.wire.messages.assign_replicas_to_dirs_response import AssignReplicasToDirsResponse
+
+if TYPE_CHECKING:
+    from barnabas.log.directory import LogDirectory
+    from barnabas.log.manager import LogManager
+    from barnabas.server.broker import Broker
+    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.replicas.replica_manager import Key, ReplicaManager
+
+log = logging.getLogger("barnabas.server")
+
+RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
+RETRY_MS: Final = 1_000
+
+
+class Move:
+    """A replica on its way to `target`, whose `-future` directory is `path`."""
+
+    def __init__(self, key: Key, topic_id: bytes, target: LogDirectory, path: str) -> None:
+        self.key = key
+        self.topic_id = topic_id
+        self.target = target
+        self.path = path
+        self.copy: FileCopy | None = None
+        #: It can no longer be cancelled.
+        self.switching = False
+
+
+class DirectoryMoves:
+    """The moves that were asked for, in order. They go on after a restart."""
+
+    def __init__(self, broker: Broker, replicas: ReplicaManager, logs: LogManager) -> None:
+        self._broker = broker
+        self._replicas = replicas
+        self._logs = logs
+        self.moves: dict[Key, Move] = {}
+        self._current: Move | None = None
+        self._working = False
+
+    async def resume(self) -> None:
+        """Begin again the moves whose `-future` directories were found at the start."""
+        for home in self._logs.live:
+            for path in list(home.futures):
+                key = names.parse_partition(path.rpartition("/")[2].rpartition(".")[0])
+                source = None if key is None else self._logs.homes.get(key)
+                if key is not None and source is not None and source.offline is None:
+                    await self.request(key, home.path)
+                    home.futures.remove(path)
+                    self._logs.remove_later(home, path, 0)
+
+    async def request(self, key: Key, path: str) -> ErrorCode:
+        """Move a replica to the log directory `path`. Naming its own directory cancels a move."""
+        logs = self._logs
+        target = next((home for home in logs.directories if home.path == path), None)
+        if target is None:
+            return ErrorCode.LOG_DIR_NOT_FOUND
+        if target.offline is not None:
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        if path in logs.cordoned and logs.homes.get(key) is not target:
+            return ErrorCode.INVALID_REPLICA_ASSIGNMENT
+        name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)
+        if not name.startswith(f"{key[0]}-{key[1]}."):
+            return ErrorCode.INVALID_TOPIC_EXCEPTION  # the name would be too long
+        hosted = await self._broker.partitions.open(*key)
+        if hosted is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            self._replicas.preferred[key] = target
+            return ErrorCode.REPLICA_NOT_AVAILABLE
+        if isinstance(hosted, ErrorCode):
+            return hosted
+        while (former := self.moves.get(key)) is not None and former.switching:
+            await self._broker.clock.sleep(POLL_MS)
+        if former is not None and former.target is target:
+            return ErrorCode.NONE
+        if former is not None:
+            del self.moves[key]
+            if former is not self._current:
+                self._discard(former)
+        if logs.homes.get(key) is target:
+            return ErrorCode.NONE
+        return await self._add(Move(key, hosted.topic_id, target, f"{path}/{name}"))
+
+    async def _add(self, move: Move) -> ErrorCode:
+        disk = self._logs.disk
+        self.moves[move.key] = move
+
+        def make() -> None:
+            disk.make_dirs(move.path)
+            disk.sync_dir(move.target.path)
+
+        try:
+            await self._broker.executor.run(make)
+        except OSError as error:
+            self._logs.failed(move.target, error)
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        finally:
+            if not self._working:
+                self._working = True
+                self._broker.spawn(self._work())
+        return ErrorCode.NONE
+
+    def _discard(self, move: Move) -> None:
+        if move.target.offline is None:
+            self._logs.remove_later(move.target, move.path, 0)
+
+    async def _work(self) -> None:
+        try:
+            while self.moves:
+                move = self._current = next(iter(self.moves.values()))
+                await self._move(move)
+                if self.moves.get(move.key) is move:
+                    del self.moves[move.key]
+                self._discard(move)
+                self._logs.on_made([move.key])  # the controller learns where it is in the end
+        finally:
+            self._working = False
+            self._current = None
+
+    def _wanted(self, move: Move, hosted: HostedPartition) -> bool:
+        current = self.moves.get(move.key) is move and hosted.topic_id == move.topic_id
+        return current and not hosted.gone and move.target.offline is None
+
+    async def _move(self, move: Move) -> None:
+        hosted = self._broker.partitions.opened(*move.key)
+        if hosted is None:
+            return
+        hosted.log.moving = True
+        try:
+            while self._wanted(move, hosted):
+                try:
+                    if await self._attempt(move, hosted):
+                        log.info("%s-%d is now in %s", *move.key, move.target.path)
+                        return
+                except (SourceFailed, KafkaError) as error:
+                    if self._wanted(move, hosted):
+                        log.warning("the move of %s-%d begins again: %s", *move.key, error)
+                        await self._broker.clock.sleep(RETRY_MS)
+        except OSError as error:
+            self._logs.failed(move.target, error)
+        finally:
+            hosted.log.moving = False
+
+    async def _attempt(self, move: Move, hosted: HostedPartition) -> bool:
+        """Copy and switch. False if the log was truncated meanwhile, or the move is cancelled."""
+        own, run = hosted.log, self._broker.executor.run
+        while own.sync.held or own.blocked:
+            await self._broker.clock.sleep(POLL_MS)
+        replaced = own.replaced
+
+        def valid() -> bool:
+            return self._wanted(move, hosted) and own.replaced == replaced and not own.blocked
+
+        copy = move.copy = FileCopy(own.disk, own.path, move.path)
+        await run(copy.reset)
+        await self._catch_up(copy, valid)
+        if valid():
+            # As Kafka does: the controller must never look for it in a directory that it has left.
+            await self._assign(move)
+            await self._catch_up(copy, valid)
+        if not valid():
+            return False
+        move.switching = True
+        ended: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
+        job_done = self._replicas.begin_job()
+
+        def done(error: BaseException | None) -> None:
+            move.switching = False
+            job_done()
+            if not ended.done():
+                ended.set_result(error)
+
+        LogMove(self._logs, own, move.target, copy, done).start()
+        error = await ended
+        if error is not None and not isinstance(error, OSError):
+            raise error
+        return error is None
+
+    async def _catch_up(self, copy: FileCopy, valid: Callable[[], bool]) -> None:
+        """Copy pass after pass, until one was short."""
+        broker = self._broker
+        while valid():
+            nbytes = await broker.executor.run(partial(copy.plan, final=False))
+            while not copy.pass_done and valid():
+                copied = await broker.executor.run(copy.step)
+                await self._rest(copied, valid)
+            if nbytes <= CHUNK_BYTES:
+                return
+
+    async def _rest(self, nbytes: float, valid: Callable[[], bool]) -> None:
+        """Keep to the configured rate, which may change meanwhile."""
+        while nbytes > 0 and valid():
+            rate = max(1, self._broker.config.get_int(RATE))
+            delay_ms = min(int(nbytes * 1000 / rate), RETRY_MS)
+            if not delay_ms:
+                return
+            await self._broker.clock.sleep(delay_ms)
+            nbytes -= rate * delay_ms / 1000
+
+    async def _assign(self, move: Move) -> None:
+        broker, meta = self._broker, move.target.meta
+        if meta is None or meta.directory_id is None or move.key in self._logs.incomplete:
+            return
+        if broker.image.features.version < MV_DIRECTORY_ASSIGNMENT:
+            return
+        topics = [TopicData(move.topic_id, [PartitionData(move.key[1])])]
+        request = AssignReplicasToDirsRequest(
+            broker.node_id, broker.broker_epoch, [DirectoryData(meta.directory_id, topics)]
+        )
+        response = await broker.controller.send(request, AssignReplicasToDirsResponse)
+        if response.error_code:
+            raise KafkaError(
+                ErrorCode.UNKNOWN_SERVER_ERROR, "the controller refused the assignment"
+            )
