@@ -1,0 +1,75 @@
+"""An idempotent producer: `CLIENT ADDRESS NAME TOPIC PARTITIONS`, until standard input ends.
+
+It sends `NAME-PARTITION:NUMBER` to each partition in turn, and prints the events that
+`barnabas.testing.checkers` reads. A send that fails ends it with an error: no fault of the tests
+lasts as long as its delivery time-out.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import select
+import sys
+import time
+from functools import partial
+
+PAUSE_SECONDS = 0.02
+SETTINGS = {"enable.idempotence": True, "request.timeout.ms": 5_000, "delivery.timeout.ms": 600_000}
+
+
+class Load:
+    def __init__(self, address, name, topic, partitions):
+        self.settings = {**SETTINGS, "bootstrap.servers": address}
+        self.name, self.topic, self.partitions = name, topic, int(partitions)
+
+    def note(self, event, value, **more):
+        about = {"event": event, "client": self.name, "at": time.time_ns() // 1000}
+        sys.stdout.write(json.dumps({**about, "topic": self.topic, "value": value, **more}) + "\n")
+        sys.stdout.flush()
+
+    def values(self):
+        for number in itertools.count():
+            if select.select([sys.stdin], [], [], PAUSE_SECONDS)[0]:
+                return
+            partition = number % self.partitions
+            value = f"{self.name}-{partition}:{number}"
+            self.note("produced", value)
+            yield partition, value
+
+    def delivered(self, value, error, partition, offset):
+        if error is not None:
+            print(f"{value}: {error!r}", file=sys.stderr, flush=True)
+            os._exit(1)
+        if offset is not None and offset >= 0:  # librdkafka may not learn it of a repeated batch
+            self.note("acked", value, partition=partition, offset=offset)
+
+    def barnabas(self):
+        from barnabas.sync import Producer
+
+        def done(value, partition, delivery):
+            error = delivery.exception()
+            self.delivered(value, error, partition, None if error else delivery.result().offset)
+
+        with Producer(self.settings) as producer:
+            for partition, value in self.values():
+                delivery = producer.send(self.topic, value.encode(), partition=partition)
+                delivery.add_done_callback(partial(done, value, partition))
+
+    def confluent(self):
+        from confluent_kafka import Producer
+
+        def done(error, message):
+            self.delivered(message.value().decode(), error, message.partition(), message.offset())
+
+        more = {"socket.timeout.ms": 5_000, "reconnect.backoff.max.ms": 1_000, "log_level": 2}
+        producer = Producer({**self.settings, **more, "topic.metadata.refresh.interval.ms": 3_000})
+        for partition, value in self.values():
+            producer.produce(self.topic, value, partition=partition, on_delivery=done)
+            producer.poll(0)
+        producer.flush()
+
+
+if __name__ == "__main__":
+    getattr(Load(*sys.argv[2:]), sys.argv[1])()
