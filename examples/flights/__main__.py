@@ -1,4 +1,4 @@
-"""`make demo`: real input, end to end, through a node that is killed half-way.
+"""`make demo`: real input, end to end, through three nodes whose leader is killed half-way.
 
 Every step prints what it did; any difference between what was acknowledged and what is read is an
 AssertionError.
@@ -16,8 +16,10 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
+from barnabas.sync import Admin
 from examples.flights.source import CACHE, FLIGHTS, Delays, Flight, as_event, flights
-from tests.interop.kafka import Node, java_tool, target_class
+from tests.interop.kafka import JAVA_CLASSES, java_tool
+from tests.interop.replication.processes import ClusterNode, ProcessCluster
 
 TOPIC = "flights"
 PARTITIONS = 6
@@ -25,6 +27,7 @@ BARNABAS = str(Path(sys.executable).with_name("barnabas"))
 WAIT_SECONDS = 60.0
 JAVA_SECONDS = 300.0
 BAR = 40
+LATEST = -1
 
 Stored = dict[int, list[tuple[str | None, str]]]
 """Partition → its events in order of offset: key and value as text."""
@@ -32,7 +35,7 @@ Stored = dict[int, list[tuple[str | None, str]]]
 
 def step(number: int, text: str) -> None:
     """Announce a step."""
-    print(f"\n[{number}/7] {text}", flush=True)
+    print(f"\n[{number}/8] {text}", flush=True)
 
 
 def progress(done: int, total: int, note: str = "") -> None:
@@ -44,17 +47,17 @@ def progress(done: int, total: int, note: str = "") -> None:
         print(f"\r      {bar} {done:>7,} of {total:,} {note}", end=end, flush=True)
 
 
-def barnabas(node: Node, *arguments: str) -> None:
+def barnabas(cluster: ProcessCluster, *arguments: str) -> None:
     """Run our command line and show the command."""
     print(f"      $ barnabas {' '.join(arguments)}", flush=True)
-    subprocess.run([BARNABAS, *arguments, "--bootstrap", node.address], check=True)
+    subprocess.run([BARNABAS, *arguments, "--bootstrap", cluster.address], check=True)
 
 
-def consumer(node: Node) -> Consumer:
+def consumer(cluster: ProcessCluster) -> Consumer:
     """A consumer that is assigned its partitions and commits nothing."""
     return Consumer(
         {
-            "bootstrap.servers": node.address,
+            "bootstrap.servers": cluster.address,
             "group.id": "unused",
             "enable.auto.commit": False,
             "log_level": 0,
@@ -62,38 +65,47 @@ def consumer(node: Node) -> Consumer:
     )
 
 
-def ends(node: Node) -> dict[int, int]:
+def ends(cluster: ProcessCluster) -> dict[int, int]:
     """The end of each partition that consumers may see."""
-    client = consumer(node)
-    found = {
-        number: client.get_watermark_offsets(TopicPartition(TOPIC, number), timeout=WAIT_SECONDS)[1]
-        for number in range(PARTITIONS)
-    }
-    client.close()
+    latest = {(TOPIC, number): LATEST for number in range(PARTITIONS)}
+    found = cluster.until("the ends", lambda admin: admin.list_offsets(latest))
+    return {number: found[TOPIC, number].offset for number in range(PARTITIONS)}
+
+
+def kill_leader(cluster: ProcessCluster) -> ClusterNode:
+    """kill -9 the leader of partition 0. What consumers could see before must still be there."""
+    before = ends(cluster)
+    leader = cluster.node(leader_of(cluster))
+    leader.kill()
+    began = time.monotonic()
+    visible = sum(before.values())
+    print(f"\n      kill -9 of node {leader.id}, the leader, with {visible:,} events visible")
+    successor = leader_of(cluster, but=leader.id)
+    print(f"      node {successor} leads after {time.monotonic() - began:.2f} s", flush=True)
+    after = ends(cluster)
+    for number, end in before.items():
+        assert after[number] >= end, f"partition {number}: {after[number]} after, {end} before"
+    return leader
+
+
+def leader_of(cluster: ProcessCluster, but: int = -1) -> int:
+    """Wait until partition 0 has a leader other than `but`."""
+
+    def other(admin: Admin) -> int:
+        leader: int = cluster.partitions(admin, [TOPIC])[0].leader
+        return 0 if leader in (but, -1) else leader
+
+    found: int = cluster.until("a leader", other)
     return found
 
 
-def crash(node: Node) -> dict[int, int]:
-    """kill -9, start again on the same data; what consumers could see before must be there."""
-    before = ends(node)
-    node.kill()
-    print(f"\n      kill -9 with {sum(before.values()):,} events visible to consumers", flush=True)
-    began = time.monotonic()
-    node.start()
-    print(f"      started again, answering after {time.monotonic() - began:.2f} s", flush=True)
-    after = ends(node)
-    for number, end in before.items():
-        assert after[number] >= end, f"partition {number}: {after[number]} after, {end} before"
-    return after
-
-
-def produce(node: Node) -> list[Flight]:
-    """Feed `barnabas produce`; kill and restart the node when half is fed. Returns the source."""
+def produce(cluster: ProcessCluster) -> tuple[list[Flight], ClusterNode]:
+    """Feed `barnabas produce`; kill the leader when half is fed. Returns the source and that node."""
     arguments = ["produce", TOPIC, "--format", "json", "--compression", "lz4", "--report"]
     print(f"      $ barnabas {' '.join(arguments)} < flights.jsonl", flush=True)
     source: list[Flight] = []
     with subprocess.Popen(
-        [BARNABAS, *arguments, "--bootstrap", node.address], stdin=subprocess.PIPE
+        [BARNABAS, *arguments, "--bootstrap", cluster.address], stdin=subprocess.PIPE
     ) as producer:
         assert producer.stdin is not None
         for flight in flights():
@@ -102,17 +114,17 @@ def produce(node: Node) -> list[Flight]:
             if len(source) % 4096 == 0 or len(source) == FLIGHTS:
                 progress(len(source), FLIGHTS)
             if len(source) == FLIGHTS // 2:
-                crash(node)
+                killed = kill_leader(cluster)
         producer.stdin.close()
         code = producer.wait()
     assert code == 0, f"barnabas produce ended with {code}: not everything was acknowledged"
     assert len(source) == FLIGHTS
-    return source
+    return source, killed
 
 
-def read_by_librdkafka(node: Node, until: dict[int, int]) -> Stored:
+def read_by_librdkafka(cluster: ProcessCluster, until: dict[int, int]) -> Stored:
     """confluent-kafka: `assign()` with explicit offsets, to the ends."""
-    client = consumer(node)
+    client = consumer(cluster)
     client.assign([TopicPartition(TOPIC, number, 0) for number in until])
     stored: Stored = {number: [] for number in until}
     total, count = sum(until.values()), 0
@@ -131,11 +143,11 @@ def read_by_librdkafka(node: Node, until: dict[int, int]) -> Stored:
     return stored
 
 
-def read_by_java(node: Node, partition: int, until: int) -> Iterator[tuple[str | None, str]]:
+def read_by_java(cluster: ProcessCluster, partition: int, until: int) -> Iterator[tuple[str | None, str]]:
     """Kafka's console consumer on one partition."""
     printed = java_tool(
         "org.apache.kafka.tools.consumer.ConsoleConsumer",
-        *("--bootstrap-server", node.address, "--topic", TOPIC),
+        *("--bootstrap-server", cluster.address, "--topic", TOPIC),
         *("--partition", str(partition), "--offset", "0", "--max-messages", str(until)),
         *("--formatter-property", "print.key=true"),
         timeout=JAVA_SECONDS,
@@ -174,41 +186,63 @@ def compare_delays(stream: list[Flight], source: list[Flight]) -> None:
     assert ours == theirs, "the means differ"
 
 
-def tour(node: Node) -> None:
-    """All steps on a fresh node."""
-    step(1, f"A node with an empty directory: {node.data}")
-    node.start()
-    print(f"      listening on {node.address}")
-    step(2, "A topic with six partitions")
-    barnabas(node, "topics", "create", TOPIC, "--partitions", str(PARTITIONS))
-    step(3, "All flights through the command line, kill -9 half-way")
-    source = produce(node)
-    until = ends(node)
+def rejoin(cluster: ProcessCluster, node: ClusterNode) -> None:
+    """The killed node comes back, copies what it missed, and holds the same bytes as the others."""
+    began = time.monotonic()
+    node.launch()
+    cluster.in_sync([TOPIC])
+    print(f"      node {node.id} is in sync again after {time.monotonic() - began:.2f} s")
+    for number in range(PARTITIONS):
+        copies = {each.stored(TOPIC, number) for each in cluster.nodes}
+        assert len(copies) == 1, f"the replicas of partition {number} differ"
+    print("      the three replicas of each partition are identical, byte for byte")
+
+
+def tour(cluster: ProcessCluster) -> None:
+    """All steps on a fresh cluster."""
+    step(1, f"Three nodes with empty directories in {cluster.directory}")
+    cluster.start()
+    print(f"      listening on {cluster.address}")
+    step(2, "A topic with six partitions, three replicas of each")
+    shape = ("--partitions", str(PARTITIONS), "--replication-factor", "3")
+    barnabas(cluster, "topics", "create", TOPIC, *shape)
+    step(3, "All flights through the command line; the leader is killed half-way")
+    source, killed = produce(cluster)
+    until = ends(cluster)
     print(f"      ends: {until}")
-    step(4, "Read back by confluent-kafka: assign() with explicit offsets")
-    stored = read_by_librdkafka(node, until)
+    step(4, "Read back from the two surviving nodes by confluent-kafka")
+    stored = read_by_librdkafka(cluster, until)
     step(5, "Everything that was acknowledged is there, once, in order")
     stream = check_order(stored, source)
     print(f"      {len(stream):,} flights, {len(until)} partitions: as sent")
-    step(6, "Read back by Kafka's console consumer, partition by partition")
-    for partition, end in until.items():
-        assert list(read_by_java(node, partition, end)) == stored[partition]
-        print(f"      --partition {partition}: {end:,} events, the same", flush=True)
-    step(7, "Mean arrival delays")
+    step(6, "The killed node returns")
+    rejoin(cluster, killed)
+    step(7, "Read back by Kafka's console consumer, partition by partition")
+    if has_java():
+        for partition, end in until.items():
+            assert list(read_by_java(cluster, partition, end)) == stored[partition]
+            print(f"      --partition {partition}: {end:,} events, the same", flush=True)
+    else:
+        print("      left out: it needs Java and Kafka's jars, which `make interop-setup` installs")
+    step(8, "Mean arrival delays")
     compare_delays(stream, source)
     print("\nThe demo is complete: nothing lost, nothing twice, nothing out of order.")
 
 
+def has_java() -> bool:
+    """Whether Kafka's tools can run here."""
+    return shutil.which("java") is not None and (JAVA_CLASSES / ".made").exists()
+
+
 def main() -> None:
-    """Run the tour in .cache/flights/node, which is made anew."""
-    directory = CACHE / "node"
+    """Run the tour in .cache/flights/cluster, which is made anew."""
+    directory = CACHE / "cluster"
     shutil.rmtree(directory, ignore_errors=True)
-    node = target_class()(directory)
+    cluster = ProcessCluster(directory, ["barnabas"] * 3)
     try:
-        tour(node)
-        node.stop()
+        tour(cluster)
     finally:
-        node.kill()
+        cluster.kill()
 
 
 if __name__ == "__main__":

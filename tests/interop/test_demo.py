@@ -1,4 +1,4 @@
-"""`make demo` works: all flights, through a node that is killed half-way."""
+"""`make demo` works: all flights, through three nodes whose leader is killed half-way."""
 
 from __future__ import annotations
 

@@ -88,6 +88,11 @@ class ClusterNode(Node):
         jvm, options = self._cluster.jvm, ("-Xmx1G",)
         return [*there, *java_command("kafka.Kafka", str(self.properties), options=options, jvm=jvm)]
 
+    def stored(self, topic, partition):
+        """The bytes of a replica's segments."""
+        segments = sorted((self.data / f"{topic}-{partition}").glob("*.log"))
+        return b"".join(path.read_bytes() for path in segments)
+
     def freeze(self):
         self.process.send_signal(signal.SIGSTOP)
 
@@ -118,7 +123,7 @@ class ProcessCluster:
             node.prepare()
         for node in self.nodes:
             node.launch()
-        self.until("all brokers", lambda admin: len(admin.describe_cluster().nodes) == len(self.nodes))
+        self.until("all brokers", lambda admin: len(admin.describe_cluster().brokers) == len(self.nodes))
 
     def until(self, what, holds, seconds=START_SECONDS):
         """Wait until `holds(admin)` is true, and return that."""
@@ -136,7 +141,7 @@ class ProcessCluster:
 
     def partitions(self, admin, topics=None):
         """The descriptions of all partitions of `topics`, or of all topics."""
-        names = topics or list(admin.list_topics(internal=True))
+        names = topics or list(admin.list_topics(list_internal=True))
         return [each for topic in admin.describe_topics(names).values() for each in topic.partitions]
 
     def in_sync(self, topics=None):
