@@ -133,7 +133,9 @@ class Bench:
         with self.admin() as admin:
             for name, size in zip(names, sizes, strict=True):
                 admin.create_topics([NewTopic(name, size, 3)])
-        everything = [(n, index) for n, size in zip(names, sizes, strict=True) for index in range(size)]
+        everything = [
+            (n, index) for n, size in zip(names, sizes, strict=True) for index in range(size)
+        ]
         self.write_to_each(everything)
         self.cluster.in_sync(names)
         time.sleep(IDLE_SECONDS / 2)

@@ -143,7 +143,9 @@ def read_by_librdkafka(cluster: ProcessCluster, until: dict[int, int]) -> Stored
     return stored
 
 
-def read_by_java(cluster: ProcessCluster, partition: int, until: int) -> Iterator[tuple[str | None, str]]:
+def read_by_java(
+    cluster: ProcessCluster, partition: int, until: int
+) -> Iterator[tuple[str | None, str]]:
     """Kafka's console consumer on one partition."""
     printed = java_tool(
         "org.apache.kafka.tools.consumer.ConsoleConsumer",

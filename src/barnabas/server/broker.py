@@ -26,6 +26,7 @@ from barnabas.server.replicas.fetch_sessions import FetchSessionCache
 from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 from barnabas.server.replicas.replica_manager import ReplicaManager
+from barnabas.server.replicas.replication import Replication
 from barnabas.server.requests.authorization import Authorization
 from barnabas.server.requests.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Mutations, Quotas
@@ -140,6 +141,8 @@ class Broker:
         self.too_many_configs = Refusals(ports.clock, TOO_MANY_CONFIGS)
         self.controller_role = Controller(self)
         self.controller = ControllerChannel(metadata, self.connector, self.controller_role.handle)
+        self.replication = Replication(self, replica_manager)
+        metadata.subscribe(self.replication.publish)
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
 
@@ -181,6 +184,7 @@ class Broker:
     async def stop(self) -> None:
         """Send away who waits for a coordinator, and cancel what still runs."""
         self.coordinators.stop()
+        self.replication.stop()
         self.controller_role.stop()
         self.controller.close()
         tasks = list(self._tasks)

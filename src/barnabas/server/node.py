@@ -278,6 +278,7 @@ class Node:
         await replica_manager.make_missing()
         manager.on_made = lambda keys: self._placed(placements, keys)
         await placements.report_all()
+        broker.replication.start()
         await lifecycle.unfence()
         listeners.serve()
         self._begin_upkeep(manager, broker.metadata)

@@ -38,7 +38,9 @@ class Network:
         self._holders = {}
         self._cut = []
         self._ip(CLIENTS, "link set lo up", "link add barnabas0 type bridge")
-        self._ip(CLIENTS, f"addr add {self.host(CLIENTS)}/24 dev barnabas0", "link set barnabas0 up")
+        self._ip(
+            CLIENTS, f"addr add {self.host(CLIENTS)}/24 dev barnabas0", "link set barnabas0 up"
+        )
         for node_id in node_ids:
             self._add(node_id)
 
@@ -62,12 +64,16 @@ class Network:
 
     def enter(self, end):
         """What to put in front of a command to run it there."""
-        return [] if end == CLIENTS else ["nsenter", "--target", str(self._holders[end].pid), "--net"]
+        return (
+            [] if end == CLIENTS else ["nsenter", "--target", str(self._holders[end].pid), "--net"]
+        )
 
     def _ip(self, end, *commands):
         command = [*self.enter(end), shutil.which("ip", path=PATH), "-batch", "-"]
         text = "".join(f"{each}\n" for each in commands)
-        return subprocess.run(command, input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
+        return subprocess.run(
+            command, input=text, text=True, check=True, stdout=subprocess.PIPE
+        ).stdout
 
     def _device(self, end):
         return "barnabas0" if end == CLIENTS else "eth0"

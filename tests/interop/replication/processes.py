@@ -86,7 +86,10 @@ class ClusterNode(Node):
         if self.name == "barnabas":
             return [*there, BARNABAS, "start", "--config", str(self.properties)]
         jvm, options = self._cluster.jvm, ("-Xmx1G",)
-        return [*there, *java_command("kafka.Kafka", str(self.properties), options=options, jvm=jvm)]
+        return [
+            *there,
+            *java_command("kafka.Kafka", str(self.properties), options=options, jvm=jvm),
+        ]
 
     def stored(self, topic, partition):
         """The bytes of a replica's segments."""
@@ -123,7 +126,9 @@ class ProcessCluster:
             node.prepare()
         for node in self.nodes:
             node.launch()
-        self.until("all brokers", lambda admin: len(admin.describe_cluster().brokers) == len(self.nodes))
+        self.until(
+            "all brokers", lambda admin: len(admin.describe_cluster().brokers) == len(self.nodes)
+        )
 
     def until(self, what, holds, seconds=START_SECONDS):
         """Wait until `holds(admin)` is true, and return that."""
@@ -131,9 +136,14 @@ class ProcessCluster:
         while time.monotonic() < deadline:
             self.check_running()
             running = ",".join(node.address for node in self.nodes if node.process)
-            with contextlib.suppress(ClientError, KafkaError), Admin(
-                bootstrap_servers=running, request_timeout_ms=3_000, default_api_timeout_ms=3_000
-            ) as admin:
+            with (
+                contextlib.suppress(ClientError, KafkaError),
+                Admin(
+                    bootstrap_servers=running,
+                    request_timeout_ms=3_000,
+                    default_api_timeout_ms=3_000,
+                ) as admin,
+            ):
                 if found := holds(admin):
                     return found
             time.sleep(0.05)
@@ -142,7 +152,9 @@ class ProcessCluster:
     def partitions(self, admin, topics=None):
         """The descriptions of all partitions of `topics`, or of all topics."""
         names = topics or list(admin.list_topics(list_internal=True))
-        return [each for topic in admin.describe_topics(names).values() for each in topic.partitions]
+        return [
+            each for topic in admin.describe_topics(names).values() for each in topic.partitions
+        ]
 
     def in_sync(self, topics=None):
         """Wait until every replica is in its ISR."""

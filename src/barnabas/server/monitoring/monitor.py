@@ -15,6 +15,7 @@ from barnabas.server.monitoring.metrics import (
     coordinators,
     exposition,
     process,
+    replication,
     storage,
     traffic,
 )
@@ -82,6 +83,7 @@ class Monitor:
             yield from cluster.controller(broker.image)
             yield from cluster.controller_events(broker.controller_role)
             yield from cluster.replicas(broker)
+            yield from replication.replication(broker)
             yield from coordinators.coordinators(broker.coordinators, now_ms)
             yield from traffic.topics(broker.topic_counters)
             yield from traffic.requests(broker.recorder, node.listeners, now_ms)
