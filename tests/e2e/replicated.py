@@ -36,7 +36,9 @@ def ask(cluster, node_id, request, response, version=None):
     host, _, port = cluster.node(node_id).bootstrap_servers.rpartition(":")
 
     async def work(node):
-        connection: Connection = await node.broker.connector.open("PLAINTEXT", host, int(port), "test")
+        connection: Connection = await node.broker.connector.open(
+            "PLAINTEXT", host, int(port), "test"
+        )
         try:
             return await connection.request(request, response, version=version)
         finally:
@@ -102,7 +104,9 @@ def wait_identical(cluster, topic, nodes=None):
     """Wait until the replicas of partition 0 have the same ends and the same bytes."""
 
     def same():
-        copies = {hosted(cluster, each, topic, _stored) for each in nodes or cluster.replicas(topic)}
+        copies = {
+            hosted(cluster, each, topic, _stored) for each in nodes or cluster.replicas(topic)
+        }
         return len(copies) == 1 and None not in copies
 
     until(same)

@@ -109,7 +109,9 @@ def test_a_lagging_follower_leaves_the_isr_and_too_few_refuse_writes():
         cluster.wait_until_in_sync()
         assert consume(cluster, "t", 2) == [b"two have it", b"one has it"]
         shrinks, expands = inside(
-            cluster, 1, lambda broker: (broker.replication.isr.shrinks, broker.replication.isr.expands)
+            cluster,
+            1,
+            lambda broker: (broker.replication.isr.shrinks, broker.replication.isr.expands),
         )
         assert shrinks >= 2
         assert expands >= 1
@@ -145,7 +147,9 @@ def test_followers_compact_and_retain_for_themselves_and_copy_a_compacted_log():
             produce(cluster, name, numbered("v", 12, 600), key=b"k", one_by_one=True)
         for name in ("kept", "compact"):
             for node_id in (1, 2):
-                until(lambda at=(node_id, name): hosted(cluster, *at, lambda x: x.log.size()) < 3_000)
+                until(
+                    lambda at=(node_id, name): hosted(cluster, *at, lambda x: x.log.size()) < 3_000
+                )
         with admin(cluster) as client:
             client.alter_partition_reassignments({("compact", 0): [3]})
         until(lambda: cluster.replicas("compact") == [3])

@@ -339,17 +339,15 @@ class LogManager:
             if log.high_watermark > end:
                 log.high_watermark = end
                 files.append(names.HIGH_WATERMARKS)
-            # A segment that would be left empty is removed, not emptied.
-            at = end if end in log.bases else offset
-            self.checkpoints.write_each(files, lambda: self.executor.submit(lambda: cut(at), ended))
+            self.checkpoints.write_each(files, lambda: self.executor.submit(cut, ended))
 
-        def cut(at: int) -> None:
+        def cut() -> None:
             if log.offline is not None:
                 raise StorageError(f"{home.path} is offline")
             if full:
                 restart_at(log, offset)
             else:
-                truncate_to(log, at, self.producer_expiration_ms)
+                truncate_to(log, offset, self.producer_expiration_ms)
 
         def ended(_: None, error: BaseException | None) -> None:
             log.blocked = False
