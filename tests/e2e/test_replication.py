@@ -8,9 +8,10 @@ import shutil
 import pytest
 
 from barnabas.admin import ConfigResource, ElectionType, NewTopic, ResourceType
+from barnabas.client.errors import DeliveryFailed
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Cluster
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
 from tests.e2e.node import until
@@ -101,9 +102,8 @@ def test_a_lagging_follower_leaves_the_isr_and_too_few_refuse_writes():
         cluster.cut(1, 2)
         produce(cluster, "t", [b"one has it"], acks=1, **NO_RETRIES)
         until(lambda: hosted(cluster, 1, "t", lambda each: each.replica.isr) == (1,))
-        with pytest.raises(KafkaError) as refused:
+        with pytest.raises(DeliveryFailed, match="NOT_ENOUGH_REPLICAS"):
             produce(cluster, "t", [b"refused"], acks="all", **NO_RETRIES)
-        assert refused.value.code == ErrorCode.NOT_ENOUGH_REPLICAS
         assert hosted(cluster, 1, "t", lambda each: each.replica.high_watermark) == 1
         cluster.heal()
         cluster.wait_until_in_sync()
@@ -166,8 +166,8 @@ def test_replicas_move_under_load_and_a_throttled_move_can_be_cancelled():
             configure(cluster, topic("t"), **{f"{side}.replication.throttled.replicas": "*"})
         for node_id, side in ((1, "leader"), (3, "follower")):
             broker = ConfigResource(ResourceType.BROKER, str(node_id))
-            configure(cluster, broker, **{f"{side}.replication.throttled.rate": 10})
-            until(lambda at=node_id, side=side: throttle(cluster, at, side).limit == 10)
+            configure(cluster, broker, **{f"{side}.replication.throttled.rate": 20_000})
+            until(lambda at=node_id, side=side: throttle(cluster, at, side).limit == 20_000)
         with load(cluster, "t") as acked:
             client.alter_partition_reassignments({("t", 0): [3, 2]})
             until(lambda: bool(end_of(cluster, 3, "t")))
@@ -277,8 +277,8 @@ def test_transactions_and_offsets_cross_nodes_and_outlive_their_coordinators():
             until(lambda: found.extend(consumer.get_many(timeout_ms=100)) or len(found) >= 6)
         assert sorted(event.value for event in found) == [b"1"] * 3 + [b"3"] * 3
         with admin(cluster) as client:
-            offsets = client.list_consumer_group_offsets("g", require_stable=True)
-        assert offsets["t", 0].offset == 3
+            offsets = client.list_consumer_group_offsets(["g"], require_stable=True)
+        assert offsets["g"]["t", 0].offset == 3
 
 
 def test_a_broker_ends_an_abandoned_transaction_that_it_inherits_without_being_asked():

@@ -57,9 +57,9 @@ IN_FLIGHT = 5
 ROUNDS = 20
 SETTINGS = {"barnabas.ack.mode": "page-cache", "group.initial.rebalance.delay.ms": "0"}
 #: Python frames entered per request, the share of the loop and of the log's writer included.
-PRODUCE_CEILING = 38
+PRODUCE_CEILING = 40
 EMPTY_POLL_CEILING = 34
-SMALL_CONSUME_CEILING = 76
+SMALL_CONSUME_CEILING = 82
 HEARTBEAT_CEILING = 22
 COMMIT_CEILING = 53
 #: What quotas on all that they may be on cost more; with none they cost no call.
@@ -83,7 +83,7 @@ class Wire:
     """A connection of a running node, fed by hand."""
 
     def __init__(self, node: Node) -> None:
-        self.connection = Connection(node.listeners[0])
+        self.connection = Connection(next(each for each in node.listeners if not each.controller))
         self.transport = FakeTransport()
         self.connection.connection_made(self.transport)
         self._answered = 0

@@ -523,7 +523,8 @@ class DelayedFetch:
                 or result.log_start_offset != partition.log_start_offset
             ):
                 told.append(result)
-            partition.high_watermark = -1 if result.error else result.high_watermark
+            ignored = result.error or result.diverging is not None
+            partition.high_watermark = -1 if ignored else result.high_watermark
             partition.log_start_offset = result.log_start_offset
             unread = not result.error and partition.offset < self._end(result)
             session.served(key, told=news, unread=unread)

@@ -40,7 +40,6 @@ from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 
 if TYPE_CHECKING:
     from barnabas.client.internode import Peer
-    from barnabas.ports import Buffer
     from barnabas.server.broker import Broker
     from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.replicas.replica_manager import ReplicaManager
@@ -100,13 +99,25 @@ class _Appends:
     def __init__(self) -> None:
         self.deadline_ms = NO_DEADLINE
         self.left = 0
-        self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.done: asyncio.Future[None] | None = None
+
+    def add(self, hosted: HostedPartition) -> None:
+        """Wait for all that a partition has appended."""
+        if hosted.safe_offset < hosted.log.end_offset:
+            self.left += 1
+            hosted.wait_local(hosted.log.end_offset, self)
+
+    async def safe(self) -> None:
+        """Return when all are."""
+        if self.left:
+            self.done = asyncio.get_running_loop().create_future()
+            await self.done
 
     def reached(self, hosted: HostedPartition, error: ErrorCode) -> None:
         """One partition is safe, or is not followed any more."""
         del hosted, error
         self.left -= 1
-        if not self.left and not self.done.done():
+        if not self.left and self.done is not None and not self.done.done():
             self.done.set_result(None)
 
 
@@ -321,7 +332,7 @@ class ReplicaFetcher:
     # -- responses -------------------------------------------------------------------------------
 
     async def _take(self, response: FetchResponse) -> None:
-        appends: _Appends | None = None
+        appends = _Appends()
         starts: list[tuple[Followed, int]] = []
         for topic in response.responses:
             for data in topic.partitions:
@@ -332,15 +343,10 @@ class ReplicaFetcher:
                     or not self._take_partition(followed, data)
                 ):
                     continue
-                hosted = followed.hosted
-                if hosted.safe_offset < hosted.log.end_offset:
-                    appends = appends or _Appends()
-                    appends.left += 1
-                    hosted.wait_local(hosted.log.end_offset, appends)
+                appends.add(followed.hosted)
                 if data.log_start_offset > followed.log_start:
                     starts.append((followed, data.log_start_offset))
-        if appends is not None:
-            await appends.done
+        await appends.safe()
         if starts:
             self._raise_log_starts(starts)
 
@@ -365,7 +371,7 @@ class ReplicaFetcher:
             else:
                 self._back_off(followed, "the leader reports a divergence behind this log's end")
             return False
-        if data.records and not self._append(followed, data.records):
+        if data.records and not self._append(followed, data):
             return False
         followed.backoff_ms = 0
         followed.failure = None
@@ -373,16 +379,16 @@ class ReplicaFetcher:
         hosted.progress()
         return True
 
-    def _append(self, followed: Followed, records: Buffer) -> bool:
+    def _append(self, followed: Followed, data: PartitionData) -> bool:
         hosted = followed.hosted
         own = hosted.log
         try:
-            nbytes = append_fetched(own, records, followed.epoch)
+            nbytes = append_fetched(own, data.records or b"", followed.epoch)
         except Overlap as overlap:
             if own.log_start_offset < own.end_offset:
                 self._back_off(followed, str(overlap))
             else:  # the leader's log starts inside its first batch
-                begin = partial(self._begin_with, followed, overlap.base_offset, records)
+                begin = partial(self._begin_with, followed, overlap.base_offset, data)
                 self._repair(followed, begin)
             return False
         except CorruptRecord as error:
@@ -442,13 +448,21 @@ class ReplicaFetcher:
             await self._manager.truncate(followed.hosted, offset, full=full)
             followed.log_start = followed.hosted.log.log_start_offset
 
-    async def _begin_with(self, followed: Followed, base_offset: int, records: Buffer) -> None:
+    async def _begin_with(self, followed: Followed, base_offset: int, data: PartitionData) -> None:
+        """Restart an empty log at the first batch of a response, and take that response."""
+        hosted = followed.hosted
         await self._truncate(followed, base_offset, full=True)
-        if self._current(followed):
-            try:
-                append_fetched(followed.hosted.log, records, followed.epoch)
-            except (CorruptRecord, Overlap) as error:
-                raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
+        if not self._current(followed):
+            return
+        try:
+            append_fetched(hosted.log, data.records or b"", followed.epoch)
+        except (CorruptRecord, Overlap) as error:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
+        hosted.replica.leader_high_watermark = data.high_watermark
+        appends = _Appends()
+        appends.add(hosted)
+        await appends.safe()
+        self._raise_log_starts([(followed, data.log_start_offset)])
 
     async def _find_range(self, followed: Followed) -> None:
         """The leader's log ends below ours, or starts above our end."""

@@ -499,7 +499,7 @@ class ReplicaManager:
     async def truncate(self, hosted: HostedPartition, offset: int, *, full: bool) -> None:
         """Cut a follower's log at `offset`, or with `full` restart it there. Raises `StorageError`."""
         own, replica = hosted.log, hosted.replica
-        if offset < replica.high_watermark:
+        if max(offset, own.log_start_offset) < replica.high_watermark and not full:
             text = "%s-%d loses the committed offsets from %d to %d: its leader does not have them"
             log.warning(text, hosted.topic, hosted.index, offset, replica.high_watermark - 1)
         ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
