@@ -1,0 +1,277 @@
+"""`KafkaStreams`: runs a topology against a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future, wait
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import Final, Self
+
+from barnabas.host.background import LoopThread
+from barnabas.host.disk import HostDisk
+from barnabas.streams.config import streams_settings
+from barnabas.streams.errors import StoreNotAvailable
+from barnabas.streams.instance import Application, Instance, persistent_by_default
+from barnabas.streams.processes import ProcessGroup
+from barnabas.streams.progress import RestoreDisplay
+from barnabas.streams.queries import Answer, KeyLocation, Query, ReadOnlyStore
+from barnabas.streams.restore import RestoreProgress
+from barnabas.streams.state.directory import clean_up
+from barnabas.streams.status import ProcessStatus, State, prometheus
+from barnabas.topology import Topology
+
+CLOSE_TIMEOUT_S: Final = 30.0
+_log = logging.getLogger("barnabas.streams")
+
+
+class KafkaStreams:
+    """One instance of a stream processing application.
+
+        KafkaStreams(builder.build(), application_id="shop", bootstrap_servers="localhost:9092").run()
+
+    Settings have Kafka's names, as a dict or as keywords, and include those of the clients; see
+    docs/streams.md. Instances with the same `application_id` share the work. There are three ways to
+    run one: `run` blocks, `start` and `close` (or `with`) use a thread, and `async with` uses the
+    caller's event loop. An instance runs once.
+    """
+
+    def __init__(
+        self,
+        topology: Topology,
+        config: Mapping[str, object] | None = None,
+        /,
+        *,
+        state_listener: Callable[[State], object] | None = None,
+        restore_listener: Callable[[RestoreProgress], object] | None = None,
+        **options: object,
+    ) -> None:
+        """Raises `ValueError` for a bad setting, and `StreamsError`. Nothing is connected yet."""
+        if not isinstance(topology, Topology):
+            raise TypeError(f"give builder.build(), not a {type(topology).__name__}")
+        self.topology = topology
+        self._given = dict(config or {}) if isinstance(config, Mapping | None) else config
+        self._options = options
+        self._listeners = state_listener, restore_listener
+        self._application = self._configured({})
+        self._runner: Instance | ProcessGroup | None = None
+        self._thread: LoopThread | None = None
+        self._paused = False
+
+    def _configured(self, overrides: Mapping[str, object]) -> Application:
+        options = {n: v for n, v in self._options.items() if n.replace("_", ".") not in overrides}
+        config = {**self._given, **overrides} if overrides else self._given
+        settings = streams_settings(config, options)
+        streams = replace(settings.streams, state_dir=os.path.abspath(settings.streams.state_dir))
+        plan = self.topology.plan(
+            streams.application_id, streams.windowstore_changelog_additional_retention_ms
+        )
+        return Application(
+            plan, replace(settings, streams=streams), os.urandom(8).hex(), False, *self._listeners
+        )
+
+    def configure(self, config: Mapping[str, object]) -> None:
+        """Override settings before the start, as `barnabas streams run -X` does."""
+        if self._runner is not None:
+            raise RuntimeError("settings cannot change after the start")
+        self._application = self._configured(config)
+
+    # -- running --
+
+    def _launch(self, loop: asyncio.AbstractEventLoop | None) -> Instance | ProcessGroup:
+        if self._runner is not None:
+            raise RuntimeError("a KafkaStreams runs once: make a new one")
+        config = self._application.settings.streams
+        persistent = persistent_by_default(self._application.plan, config.default_dsl_store)
+        application = replace(self._application, persistent=persistent)
+        if config.processes > 1:
+            self._runner = ProcessGroup(application)
+        else:
+            if loop is None:
+                self._thread = LoopThread("barnabas-streams")
+                loop = self._thread.loop
+            self._runner = Instance(application, loop)
+        self._runner.pause(self._paused)
+        return self._runner
+
+    def run(self) -> None:
+        """Process until Ctrl-C or SIGTERM, then commit and return. Raises what stops it earlier.
+
+        Logs to stderr unless the program has set up logging, and shows the progress of restores.
+        """
+        display = RestoreDisplay()
+        with _default_logging():
+            runner = self._launch(None)
+            try:
+                with _stop_signals(lambda: runner.stop(CLOSE_TIMEOUT_S)):
+                    while not wait([runner.finished], 0.5).done:
+                        statuses = runner.status() if runner.state is State.REBALANCING else []
+                        display.show([each for status in statuses for each in status.restoring])
+            finally:
+                display.show([])
+            self.close()
+
+    def start(self) -> Self:
+        """Check the topics and begin in the background. Raises `StreamsError` if it cannot."""
+        runner = self._launch(None)
+        try:
+            runner.started.result()
+        except BaseException:
+            with suppress(Exception):
+                self.close()
+            raise
+        return self
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Block until it has stopped; False after `timeout` seconds. Raises what stopped it."""
+        finished = self._started().finished
+        if not wait([finished], timeout).done:
+            return False
+        finished.result()
+        return True
+
+    async def wait_async(self) -> None:
+        """`wait` for a coroutine."""
+        await _outcome(self._started().finished)
+
+    def close(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
+        """Commit, leave the group and stop. Raises the error that has stopped it, if one has.
+
+        After `timeout` seconds it stops without the commit. Called from a processing step, or
+        inside `async with`, it only asks for the stop.
+        """
+        runner = self._runner
+        if runner is None:
+            return
+        runner.stop(timeout)
+        if runner.on_loop:
+            return
+        wait([runner.finished])
+        if self._thread is not None:
+            self._thread.stop()
+        runner.finished.result()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        runner = self._launch(asyncio.get_running_loop())
+        try:
+            await _outcome(runner.started)
+        except asyncio.CancelledError:
+            await self.__aexit__()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._started().stop(CLOSE_TIMEOUT_S)
+        await self.wait_async()
+
+    def _started(self) -> Instance | ProcessGroup:
+        if self._runner is None:
+            raise RuntimeError("the application is not started")
+        return self._runner
+
+    def pause(self) -> None:
+        """Stop processing. The instance keeps its tasks, and still restores and answers queries."""
+        self._paused = True
+        if self._runner is not None:
+            self._runner.pause(True)
+
+    def resume(self) -> None:
+        """Go on after `pause`."""
+        self._paused = False
+        if self._runner is not None:
+            self._runner.pause(False)
+
+    def clean_up(self) -> None:
+        """Delete this machine's state of the application, which the next start restores."""
+        disk = HostDisk()
+        try:
+            clean_up(disk, self._application.state_root)
+        finally:
+            disk.close()
+
+    # -- looking at it --
+
+    @property
+    def state(self) -> State:
+        """`RUNNING` once all its tasks are assigned and restored."""
+        return State.CREATED if self._runner is None else self._runner.state
+
+    def status(self) -> list[ProcessStatus]:
+        """Tasks, lags, restores and counters of each of its processes."""
+        return [] if self._runner is None else self._runner.status()
+
+    def metrics(self) -> str:
+        """The metrics in Prometheus's text format."""
+        return prometheus(self.status())
+
+    def store(self, name: str, *, stale: bool = False) -> ReadOnlyStore:
+        """A view of a store, for any thread. `stale` also reads standby and restoring tasks.
+
+        Raises `UnknownStore`.
+        """
+        return ReadOnlyStore(self._application.plan, name, self._query, stale=stale)
+
+    def query_metadata_for_key(self, store: str, key: object) -> KeyLocation:
+        """The partition of a key, and the instance that runs it. Raises `StoreNotAvailable`."""
+        return self.store(store).locate(key)
+
+    def _query(self, query: Query) -> list[Answer]:
+        if self._runner is None:
+            raise StoreNotAvailable("The application is not started.")
+        return self._runner.query(query)
+
+
+async def _outcome(future: Future[None]) -> None:
+    """Await a future without cancelling it when the caller is cancelled."""
+    await asyncio.shield(asyncio.wrap_future(future))
+
+
+@contextmanager
+def _stop_signals(stop: Callable[[], None]) -> Iterator[None]:
+    """The first SIGINT or SIGTERM calls `stop`; a second one acts as it did before."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+    def on_signal(*_: object) -> None:
+        restore()
+        stop()
+
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+    for number in before:
+        signal.signal(number, on_signal)
+    try:
+        yield
+    finally:
+        restore()
+
+
+@contextmanager
+def _default_logging() -> Iterator[None]:
+    if _log.hasHandlers():
+        yield
+        return
+    handler, level = logging.StreamHandler(), _log.level
+    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s", "%H:%M:%S"))
+    _log.addHandler(handler)
+    _log.setLevel(level or logging.INFO)
+    try:
+        yield
+    finally:
+        _log.removeHandler(handler)
+        _log.setLevel(level)

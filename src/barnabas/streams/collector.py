@@ -1,0 +1,239 @@
+"""Sends the output of all tasks of a process through one producer, in one transaction at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple, TypeAlias
+
+from barnabas.client.admin.api import Admin
+from barnabas.client.admin.configs import ConfigResource, ResourceType
+from barnabas.client.admin.errors import AdminError
+from barnabas.client.cluster import Cluster
+from barnabas.client.errors import ClientError, RecordTooLarge
+from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.offsets import GroupMetadata, OffsetAndMetadata
+from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.hashes import murmur2
+from barnabas.client.producer.rows import OWN_TIME, record_size
+from barnabas.client.producer.sender import Sender
+from barnabas.client.timeout import within
+from barnabas.ports import Ports
+from barnabas.records.batch import HEADER_SIZE
+from barnabas.streams.config import Settings
+from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
+from barnabas.topology.batches import OutputBatch
+from barnabas.topology.errors import StreamsError
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+CLOSE_MS: Final = 5_000
+PARTITIONS_MAX_AGE_MS: Final = 30_000
+_RECORD_ERRORS: Final = frozenset(
+    {ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD}
+)
+Refused: TypeAlias = Callable[[OutputBatch, int, Exception], None]
+"""Hears of a record that cannot be written; raises to stop the application."""
+
+
+class _Limits(NamedTuple):
+    """What a topic accepts."""
+
+    record_bytes: int
+    needs_key: bool
+
+
+class RecordCollector:
+    """A refused batch spoils its transaction, and does not tell which record was at fault. So
+    records are checked against the topic's limits before they are sent: always where that is
+    cheap and exact, and for any topic once the broker has refused a batch of it."""
+
+    def __init__(self, ports: Ports, settings: Settings, admin: Admin, transactional_id: str):
+        self._ports = ports
+        self._settings = settings
+        self._admin = admin
+        self._config = settings.transactional(transactional_id)
+        self._cluster: Cluster | None = None
+        self._sender: Sender | None = None
+        self._limits: dict[str, _Limits | None] = {}
+        self._strict: set[str] = set()
+        self._partitions: dict[str, tuple[int, int]] = {}
+        self._failure: Exception | None = None
+        self._in_transaction = False
+        self.acknowledged: dict[TopicPartition, int] = {}
+        """The offset after the last record that was written to each partition."""
+        self.records_sent = 0
+
+    async def open(self) -> None:
+        """Start a producer. Under exactly-once that ends the transaction of the one before."""
+        self._cluster = Cluster(
+            self._ports, self._settings.addresses, self._settings.producer_client
+        )
+        self._sender = Sender(self._cluster, self._config)
+        self._sender.on_batch = self._settled
+        self._failure, self._in_transaction = None, False
+        self.acknowledged.clear()
+        self._partitions.clear()
+        if self._sender.transactions is not None:
+            await self._sender.transactions.initialize()
+
+    async def close(self) -> None:
+        """Abort the transaction, or else deliver what was sent, as far as that is quick."""
+        sender, cluster = self._sender, self._cluster
+        self._sender = self._cluster = None
+        if sender is None or cluster is None:
+            return
+        sender.on_batch = lambda _batch: None
+        try:
+            with suppress(ClientError, KafkaError, TimeoutError):
+                async with within(self._ports.clock, CLOSE_MS):
+                    await sender.close()
+        finally:
+            await cluster.close()
+
+    def _settled(self, batch: Batch) -> None:
+        if batch.error is None:
+            if batch.base_offset >= 0:
+                name = batch.topic, batch.partition
+                end = batch.base_offset + batch.count
+                self.acknowledged[name] = max(self.acknowledged.get(name, 0), end)
+        elif self._failure is None:
+            self._failure = self._judge(batch.topic, batch.error)
+
+    def _judge(self, topic: str, error: Exception) -> Exception:
+        cause = root_cause(error)
+        refused = isinstance(cause, KafkaError) and cause.code in _RECORD_ERRORS
+        if refused and topic not in self._strict:
+            self._strict.add(topic)
+            self._limits.pop(topic, None)
+            return RollbackNeeded(f"topic {topic!r} refused a batch: {cause}")
+        if is_recoverable(error):
+            return RollbackNeeded(f"a write to topic {topic!r} failed: {error}")
+        return StreamsError(f"Cannot write to topic {topic!r}: {error}")
+
+    def check(self) -> None:
+        """Raise the first failure of a write. Nothing may be committed after one."""
+        if self._failure is not None:
+            raise self._failure
+
+    async def _begin(self) -> Sender:
+        sender = self._sender
+        assert sender is not None
+        self.check()
+        if sender.transactions is not None and not self._in_transaction:
+            await sender.transactions.begin()
+            self._in_transaction = True
+        return sender
+
+    async def send(self, output: OutputBatch, refused: Refused) -> None:
+        """Hand records to the producer; waits while its buffer is full."""
+        if not len(output):
+            return
+        sender = await self._begin()
+        topic = output.topic
+        try:
+            if topic not in self._partitions or output.routes:
+                await self._count_partitions(sender, topic)
+            if topic not in self._limits:
+                self._limits[topic] = await self._describe(topic)
+            parts = output.split(self._partitions[topic][0], murmur2) if output.routes else [output]
+            for part in parts:
+                await self._send(sender, part, refused)
+        except (ClientError, KafkaError) as error:
+            self.check()
+            raise self._judge(topic, error) from error
+        except (ValueError, TypeError) as error:
+            raise StreamsError(f"Cannot write to topic {topic!r}: {error}") from error
+
+    async def _count_partitions(self, sender: Sender, topic: str) -> None:
+        now = self._ports.clock.monotonic_ms()
+        if topic not in self._partitions or now >= self._partitions[topic][1]:
+            self._partitions[topic] = await sender.prepare(topic), now + PARTITIONS_MAX_AGE_MS
+
+    async def _describe(self, topic: str) -> _Limits | None:
+        """None if the producer's own check is enough."""
+        resource = ConfigResource(ResourceType.TOPIC, topic)
+        most, needs_key = self._config.max_request_size, False
+        try:
+            names = ["max.message.bytes", "cleanup.policy"]
+            found = (await self._admin.describe_configs([resource], names))[resource]
+        except AdminError:  # for example, no permission: the broker still has the last word
+            return None
+        if (entry := found.get("max.message.bytes")) is not None and entry.value:
+            allowed = int(entry.value)
+            if topic in self._strict or (allowed < most and not self._config.compression):
+                most = min(most, allowed - HEADER_SIZE)
+        if (entry := found.get("cleanup.policy")) is not None:
+            needs_key = "compact" in (entry.value or "")
+        if most == self._config.max_request_size and not needs_key:
+            return None
+        return _Limits(most, needs_key)
+
+    async def _send(self, sender: Sender, output: OutputBatch, refused: Refused) -> None:
+        most = self._config.max_request_size
+        limits = self._limits.get(output.topic) or _Limits(most, False)
+        if limits.record_bytes < most or (limits.needs_key and None in output.keys):
+            output = _acceptable(output, limits, refused)
+        try:
+            await _send_many(sender, output)
+        except RecordTooLarge:  # nothing was taken
+            output = _acceptable(output, limits, refused)
+            await _send_many(sender, output)
+        self.records_sent += len(output)
+
+    async def flush(self) -> None:
+        """Wait until all that was sent is written. Raises as `check`."""
+        assert self._sender is not None
+        await self._sender.flush()
+        self.check()
+
+    async def commit_transaction(
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], group: GroupMetadata
+    ) -> None:
+        """After `flush`: add the offsets, which the group's generation fences, and commit."""
+        if not offsets and not self._in_transaction:
+            return
+        transactions = (await self._begin()).transactions
+        assert transactions is not None
+        await transactions.send_offsets(offsets, group)
+        await transactions.commit()
+        self._in_transaction = False
+
+
+async def _send_many(sender: Sender, output: OutputBatch) -> None:
+    if len(output):
+        await sender.send_many(
+            output.topic,
+            output.values,
+            keys=output.keys,
+            partition=output.partition,
+            timestamps_ms=output.timestamps,
+            headers=output.headers if any(output.headers) else None,
+        )
+
+
+def _acceptable(output: OutputBatch, limits: _Limits, refused: Refused) -> OutputBatch:
+    """The records that the topic accepts; `refused` hears of the others."""
+    kept = OutputBatch(output.topic, output.partition, output.store)
+    rows = zip(output.keys, output.values, output.timestamps, output.headers, strict=True)
+    for index, (key, value, timestamp, headers) in enumerate(rows):
+        size = record_size(key, value, headers) + OWN_TIME
+        error: Exception
+        if size > limits.record_bytes:
+            error = RecordTooLarge(
+                f"a record of {size} bytes exceeds the {limits.record_bytes} that max.request.size "
+                f"and max.message.bytes of topic {output.topic!r} allow"
+            )
+        elif key is None and limits.needs_key:
+            error = KafkaError(
+                ErrorCode.INVALID_RECORD, f"compacted topic {output.topic!r} needs keys"
+            )
+        else:
+            kept.append(key, value, timestamp, headers)
+            continue
+        if output.store is not None:
+            raise StreamsError(
+                f"Store {output.store!r} cannot log an update: {error}. Raise max.request.size and "
+                "the changelog's max.message.bytes, or keep less state for one key."
+            ) from error
+        refused(output, index, error)
+    return kept

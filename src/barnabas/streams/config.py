@@ -1,0 +1,257 @@
+"""The settings of an application: those of Streams, and those that go on to its clients."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import Field, dataclass, field, fields, replace
+from datetime import timedelta
+from difflib import get_close_matches
+from os import PathLike, fspath
+from typing import Any, Final, NamedTuple
+
+from barnabas.client import unsupported_configs
+from barnabas.client.config import ClientConfig, ProducerConfig
+from barnabas.client.consumer.config import ConsumerConfig
+from barnabas.client.consumer.settings import consumer_settings
+from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_settings
+from barnabas.topology.config import TaskConfig
+from barnabas.topology.errors import log_and_continue, log_and_fail
+
+MAX_COMMIT_INTERVAL_MS: Final = 1_000
+EXACTLY_ONCE_COMMIT_INTERVAL_MS: Final = 100
+_HANDLERS: Final = {"log_and_fail": log_and_fail, "log_and_continue": log_and_continue}
+_PREFIXES: Final = ("consumer.", "main.consumer.", "restore.consumer.", "producer.", "admin.")
+_MANAGED: Final = {
+    "group.id": "the group is named by application.id",
+    "transactional.id": "it is derived from application.id",
+    "enable.auto.commit": "Streams commits by commit.interval.ms",
+    "partition.assignment.strategy": "Streams assigns tasks itself",
+    "num.stream.threads": "Python threads share one core; use processes=N",
+    **dict.fromkeys(
+        ("key.serializer", "value.serializer", "key.deserializer", "value.deserializer"),
+        "use default.key.serde and default.value.serde",
+    ),
+}
+
+
+def _setting(default: Any, *, low: int = 0, choices: tuple[str, ...] = ()) -> Any:
+    return field(default=default, metadata={"low": low, "choices": choices})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StreamsConfig:
+    """Kafka's settings with underscores for dots. docs/streams.md says what each does."""
+
+    application_id: str = ""
+    processing_guarantee: str = _setting(
+        "at_least_once", choices=("at_least_once", "exactly_once_v2")
+    )
+    processes: int = _setting(1, low=1)
+    state_dir: str = "barnabas-streams"
+    default_dsl_store: str | None = _setting(None, choices=("rocksdb", "in_memory"))
+    commit_interval_ms: int | None = None
+    max_task_idle_ms: int = _setting(0, low=-1)
+    task_timeout_ms: int = 300_000
+    num_standby_replicas: int = 0
+    acceptable_recovery_lag: int = 10_000
+    max_warmup_replicas: int = _setting(2, low=1)
+    probing_rebalance_interval_ms: int = _setting(600_000, low=1_000)
+    replication_factor: int = _setting(-1, low=-1)
+    windowstore_changelog_additional_retention_ms: int = 86_400_000
+    repartition_purge_interval_ms: int = 30_000
+    state_cleanup_delay_ms: int = 600_000
+    statestore_uncommitted_max_bytes: int = 16 << 20
+    rocksdb_memory_bytes: int = _setting(64 << 20, low=1 << 20)
+    allow_orphaned_state: bool = False
+    application_server: str | None = None
+    http_listener: str | None = None
+
+    @property
+    def exactly_once(self) -> bool:
+        """Whether outputs, changelogs and offsets are committed in transactions."""
+        return self.processing_guarantee == "exactly_once_v2"
+
+    def commit_interval(self, *, behind: bool) -> int:
+        """Milliseconds between commits. By default they are rarer while input is waiting."""
+        if self.commit_interval_ms is not None:
+            return self.commit_interval_ms
+        if self.exactly_once and not behind:
+            return EXACTLY_ONCE_COMMIT_INTERVAL_MS
+        return MAX_COMMIT_INTERVAL_MS
+
+
+class ConsumerSettings(NamedTuple):
+    """The settings of one reader."""
+
+    client: ClientConfig
+    consumer: ConsumerConfig
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """All that an application was given, checked."""
+
+    streams: StreamsConfig
+    task: TaskConfig
+    topic_configs: Mapping[str, str]
+    addresses: tuple[tuple[str, int], ...]
+    admin: ClientConfig
+    main: ConsumerSettings
+    restore: ConsumerSettings
+    producer_client: ClientConfig
+    producer: ProducerConfig
+
+    def transactional(self, transactional_id: str) -> ProducerConfig:
+        """The producer's settings, with this id under exactly-once."""
+        if not self.streams.exactly_once:
+            return self.producer
+        return replace(self.producer, transactional_id=transactional_id)
+
+
+def _dotted(name: str) -> str:
+    return name.replace("_", ".")
+
+
+_OWN: Final = {_dotted(each.name): each for each in fields(StreamsConfig)}
+_TASK: Final = {_dotted(each.name): each for each in fields(TaskConfig)}
+
+
+def streams_settings(
+    config: Mapping[str, object] | None, options: Mapping[str, object]
+) -> Settings:
+    """Check a dict of Kafka's names and keywords. Raises `ValueError`, `TypeError`."""
+    if config is not None and not isinstance(config, Mapping):
+        raise TypeError(f"settings have names, such as application_id={config!r}")
+    given = dict(config or {})
+    for option, value in options.items():
+        if _dotted(option) in given:
+            raise ValueError(f"{_dotted(option)} is given twice")
+        given[_dotted(option)] = value
+    streams = StreamsConfig(**_take(given, _OWN))
+    if not re.fullmatch(r"[a-zA-Z0-9_-][a-zA-Z0-9._-]{0,199}", streams.application_id):
+        raise ValueError(
+            f"application.id is required, and names topics and a directory: use letters, digits, "
+            f"'.', '_' and '-' (given: {streams.application_id!r})"
+        )
+    for name in ("application.server", "http.listener"):
+        if (address := getattr(streams, _OWN[name].name)) is not None:
+            split_address(name, address)
+    task = TaskConfig(**_take(given, _TASK))
+    topics = {n[6:]: _text(given.pop(n)) for n in list(given) if n.startswith("topic.")}
+    return _with_clients(streams, task, topics, given)
+
+
+def split_address(name: str, address: str) -> tuple[str, int]:
+    """`HOST:PORT`, or a port on loopback. Raises `ValueError`."""
+    host, _, port = address.rpartition(":")
+    if not (port.isascii() and port.isdigit() and int(port) < 65_536):
+        raise ValueError(f"{name}: {address!r} is neither PORT nor HOST:PORT")
+    return host.strip("[]") or "127.0.0.1", int(port)
+
+
+def _text(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _take(given: dict[str, object], known: Mapping[str, Field[Any]]) -> dict[str, Any]:
+    return {f.name: _parse(n, f, given.pop(n)) for n, f in known.items() if n in given}
+
+
+def _parse(name: str, setting: Field[Any], value: object) -> object:
+    kind = str(setting.type)
+    if value is None and setting.default is None:
+        return None
+    if kind.startswith("int"):
+        return _number(name, value, setting.metadata.get("low", 0))
+    if kind == "bool":
+        return _choice(name, value, ("true", "false")) == "true"
+    if choices := setting.metadata.get("choices"):
+        return _choice(name, value, choices)
+    if kind.startswith("str"):
+        if not isinstance(value, str | int | PathLike):
+            raise ValueError(f"{name}: {value!r} is not text")
+        return fspath(value) if isinstance(value, PathLike) else str(value)
+    if kind == "ErrorHandler" and not callable(value):
+        return _HANDLERS[_choice(name, value, tuple(_HANDLERS))]
+    if isinstance(value, str):
+        raise ValueError(f"{name}: give a Python object, not the text {value!r}")
+    return value
+
+
+def _choice(name: str, value: object, choices: tuple[str, ...]) -> str:
+    text = str(value).lower()
+    if text not in choices:
+        raise ValueError(f"{name}: {value!r} is none of {', '.join(choices)}")
+    return text
+
+
+def _number(name: str, value: object, low: int) -> int:
+    if isinstance(value, timedelta) and name.endswith(".ms"):
+        value = value // timedelta(milliseconds=1)
+    if not re.fullmatch(r"-?[0-9]+", str(value)) or int(str(value)) < low:
+        raise ValueError(f"{name}: {value!r} is not a whole number of at least {low}")
+    return int(str(value))
+
+
+def _with_clients(
+    streams: StreamsConfig, task: TaskConfig, topics: dict[str, str], given: dict[str, object]
+) -> Settings:
+    """A name without a prefix goes to each client, unless only the other kind of client has it."""
+    of_producer = {*CLIENT, *PRODUCER, *unsupported_configs.PRODUCER}
+    of_consumer = {*CLIENT, *unsupported_configs.CONSUMER}
+    of_consumer |= {_dotted(each.name) for each in fields(ConsumerConfig)}
+    scoped: dict[str, dict[str, object]] = {prefix: {} for prefix in ("", *_PREFIXES)}
+    for name, value in given.items():
+        prefix = next((each for each in _PREFIXES if name.startswith(each)), "")
+        bare = name.removeprefix(prefix)
+        if bare in _MANAGED:
+            raise ValueError(f"{name} cannot be set: {_MANAGED[bare]}")
+        if bare not in of_producer | of_consumer:
+            near = get_close_matches(bare, [*_OWN, *_TASK], n=1, cutoff=0.8)
+            if near:
+                raise ValueError(f"unknown setting {name!r}; did you mean {near[0]!r}?")
+        scoped[prefix][bare] = value
+    plain = {"client.id": streams.application_id, **scoped[""]}
+    reading = {n: v for n, v in plain.items() if n in of_consumer or n not in of_producer}
+    writing = {n: v for n, v in plain.items() if n in of_producer or n not in of_consumer}
+    consumer = {"auto.offset.reset": "earliest", "fetch.max.wait.ms": 100}
+    consumer |= reading | scoped["consumer."]
+    if streams.exactly_once:
+        consumer["isolation.level"] = "read_committed"
+    main = consumer_settings(consumer | scoped["main.consumer."], {})
+    committed = {"isolation.level": "read_committed"}
+    restore = consumer_settings(consumer | scoped["restore.consumer."] | committed, {})
+    defaults = {"linger.ms": 10, "batch.size": 256 << 10, "transaction.timeout.ms": 10_000}
+    producer = producer_settings(defaults | writing | scoped["producer."], {})
+    _check(streams, main.config, producer.producer)
+    return Settings(
+        streams,
+        task,
+        topics,
+        tuple(main.addresses),
+        consumer_settings(reading | scoped["admin."], {}).client,
+        ConsumerSettings(main.client, main.config),
+        ConsumerSettings(restore.client, restore.config),
+        producer.client,
+        producer.producer,
+    )
+
+
+def _check(streams: StreamsConfig, consumer: ConsumerConfig, producer: ProducerConfig) -> None:
+    if consumer.group_protocol != "classic":
+        raise ValueError("group.protocol: Streams uses the classic protocol; leave it out")
+    if producer.partitioner != "default":
+        raise ValueError("partitioner: Streams places keys as Java does; use to(partitioner=...)")
+    if not streams.exactly_once:
+        return
+    if not (producer.enable_idempotence and consumer.read_committed):
+        raise ValueError(
+            "exactly_once_v2 needs acks=all, enable.idempotence=true and read_committed"
+        )
+    interval = streams.commit_interval(behind=True)
+    if producer.transaction_timeout_ms <= interval:
+        raise ValueError(
+            f"transaction.timeout.ms ({producer.transaction_timeout_ms}) must be above "
+            f"commit.interval.ms ({interval}), or every transaction times out"
+        )

@@ -1,0 +1,265 @@
+"""The optional HTTP endpoint of a process: store queries as JSON, metrics, and health. Read-only."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import ipaddress
+import json
+import logging
+import math
+import socket
+import threading
+from collections.abc import Mapping
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
+from typing import Any, Final, NamedTuple, Protocol
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from barnabas.streams.config import StreamsConfig, split_address
+from barnabas.streams.errors import StoreNotAvailable, UnknownStore
+from barnabas.streams.queries import Answer, Query, ReadOnlyStore, stores_of
+from barnabas.streams.status import ProcessStatus, State, prometheus
+from barnabas.topology.errors import StreamsError
+from barnabas.topology.plan import Plan
+from barnabas.topology.windows import FOREVER
+
+CONNECTIONS: Final = 64
+DEFAULT_LIMIT: Final = 1_000
+MAX_LIMIT: Final = 10_000
+_PATHS: Final = ["/health", "/metrics", "/stores", "/stores/STORE", "/stores/STORE/KEY"]
+_log = logging.getLogger("barnabas.streams")
+
+
+class Queried(Protocol):
+    """The process behind an endpoint."""
+
+    state: State
+
+    def status(self) -> list[ProcessStatus]: ...
+    def query(self, query: Query) -> list[Answer]: ...
+
+
+class Reply(NamedTuple):
+    """A response. A `body` that is text goes out as it is, anything else as JSON."""
+
+    status: int
+    body: object
+    location: str | None = None
+
+
+def plain(value: Any) -> Any:
+    """A key or value as JSON can hold it. Bytes become `{"base64": ...}`."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return str(value)
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if isinstance(value, bytes | bytearray):
+        return {"base64": base64.b64encode(value).decode()}
+    if hasattr(value, "_asdict"):
+        value = value._asdict()
+    elif hasattr(value, "model_dump"):
+        value = value.model_dump()
+    elif dataclasses.is_dataclass(value):
+        value = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return {str(name): plain(each) for name, each in value.items()}
+    if isinstance(value, list | tuple | set | frozenset):
+        return [plain(each) for each in value]
+    return str(value)
+
+
+class Routes:
+    """Turns a request's target into a reply."""
+
+    def __init__(self, process: Queried, plan: Plan) -> None:
+        self._process = process
+        self._plan = plan
+
+    def get(self, target: str) -> Reply:
+        """A key of another instance is redirected there, once."""
+        path, _, query = target.partition("?")
+        options = dict(parse_qsl(query))
+        try:
+            return self._route([unquote(part) for part in path.split("/", 3)[1:]], options)
+        except UnknownStore as error:
+            return Reply(404, {"error": str(error)})
+        except StoreNotAvailable as error:
+            if error.owner is None or "redirected" in options:
+                return Reply(503, {"error": str(error)})
+            location = f"{error.owner}{target}{'&' if query else '?'}redirected=true"
+            return Reply(307, {"error": str(error)}, location)
+        except (ValueError, TypeError) as error:
+            return Reply(400, {"error": str(error)})
+
+    def _route(self, parts: list[str], options: Mapping[str, str]) -> Reply:
+        match parts:
+            case ["health"]:
+                state = self._process.state
+                return Reply(200 if state is State.RUNNING else 503, {"state": state.name})
+            case ["metrics"]:
+                return Reply(200, prometheus(self._process.status()))
+            case ["stores"]:
+                return Reply(200, {n: spec.kind for n, (_, spec) in stores_of(self._plan).items()})
+            case ["stores", name]:
+                return Reply(200, _rows(self._store(name, options).all(limit=_limit(options))))
+            case ["stores", name, key]:
+                return self._lookup(self._store(name, options), key, options)
+        return Reply(404, {"error": "There is nothing here.", "paths": _PATHS})
+
+    def _store(self, name: str, options: Mapping[str, str]) -> ReadOnlyStore:
+        stale = options.get("stale") == "true"
+        return ReadOnlyStore(self._plan, name, self._process.query, stale=stale)
+
+    def _lookup(self, store: ReadOnlyStore, text: str, options: Mapping[str, str]) -> Reply:
+        key = _key(store, text, options.get("key"))
+        start, end = _number(options, "from", 0), _number(options, "to", FOREVER)
+        if store.kind == "window":
+            return Reply(200, _rows(store.fetch(key, start, end, limit=_limit(options))))
+        if store.kind == "session":
+            return Reply(200, _rows(store.find_sessions(key, start, end, limit=_limit(options))))
+        if store.kind == "versioned":
+            found = store.get(key, _number(options, "as_of", FOREVER))
+        else:
+            found = store.get_with_timestamp(key)
+        if found is None:
+            return Reply(404, {"error": f"{store.name!r} has no such key."})
+        return Reply(200, {"key": key, "value": found.value, "timestamp": found.timestamp})
+
+
+def _rows(rows: list[tuple[Any, Any]]) -> list[dict[str, Any]]:
+    return [{"key": key, "value": value} for key, value in rows]
+
+
+def _number(options: Mapping[str, str], name: str, default: int, most: int = FOREVER) -> int:
+    text = options.get(name, str(default))
+    if not (text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most):
+        raise ValueError(f"{name} must be a whole number from 0 to {most}.")
+    return int(text)
+
+
+def _limit(options: Mapping[str, str]) -> int:
+    return _number(options, "limit", DEFAULT_LIMIT, MAX_LIMIT)
+
+
+def _key(store: ReadOnlyStore, text: str, form: str | None) -> Any:
+    """The first reading of the text that the store's key serde accepts."""
+    readings: dict[str, Any] = {"text": str, "bytes": str.encode, "json": json.loads}
+    if form is not None and form not in readings:
+        raise ValueError(f"key must be one of {', '.join(readings)}.")
+    for name in [form] if form else readings:
+        try:
+            key = readings[name](text)
+            store.locate(key)
+        except StoreNotAvailable:
+            raise
+        except Exception as error:
+            problem = error
+        else:
+            return key
+    raise ValueError(f"{text!r} is not a key of {store.name!r}: {problem}")
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: _Server
+    timeout = 10
+    server_version, sys_version = "barnabas", ""
+
+    def do_GET(self) -> None:
+        try:
+            reply = self._refusal() or self.server.routes.get(self.path)
+            text = isinstance(reply.body, str)
+            body = (str(reply.body) if text else json.dumps(plain(reply.body)) + "\n").encode()
+        except Exception:
+            _log.exception("A query over HTTP failed.")
+            reply, text, body = Reply(500, None), True, b"The query failed; see the log.\n"
+        self.send_response(reply.status)
+        self.send_header(
+            "Content-Type", "text/plain; charset=utf-8" if text else "application/json"
+        )
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("X-Content-Type-Options", "nosniff")
+        if reply.location is not None:
+            self.send_header("Location", reply.location)
+        self.end_headers()
+        self.wfile.write(body)
+
+    def _refusal(self) -> Reply | None:
+        """On loopback, a foreign Host header is a web page that has rebound its name."""
+        allowed = self.server.hosts
+        if allowed is None:
+            return None
+        try:
+            host = urlsplit("//" + self.headers.get("Host", "localhost")).hostname or ""
+        except ValueError:
+            host = ""
+        if host in allowed or _is_loopback(host):
+            return None
+        return Reply(403, {"error": "Use localhost, or name this host in application.server."})
+
+    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
+        _log.debug("HTTP: %r", format % args)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+class _Server(ThreadingTCPServer):
+    allow_reuse_address = True
+    daemon_threads = True
+    request_queue_size = CONNECTIONS
+
+    def __init__(self, host: str, port: int, routes: Routes) -> None:
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        self.routes = routes
+        self.hosts: set[str] | None = set() if _is_loopback(host) else None
+        self._slots = threading.Semaphore(CONNECTIONS)
+        super().__init__((host, port), _Handler)
+
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        del request, client_address
+        return self._slots.acquire(blocking=False)
+
+    def process_request_thread(self, request: Any, client_address: Any) -> None:
+        try:
+            super().process_request_thread(request, client_address)
+        finally:
+            self._slots.release()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        del request
+        _log.debug("HTTP: the connection of %s failed", client_address, exc_info=True)
+
+
+class Endpoint:
+    """Serves from threads of its own. Process number `index` adds it to the configured ports."""
+
+    def __init__(self, process: Queried, plan: Plan, config: StreamsConfig, index: int) -> None:
+        """Raises `StreamsError`."""
+        host, port = split_address("http.listener", config.http_listener or "")
+        port = port and port + index
+        try:
+            self._server = _Server(host, port, Routes(process, plan))
+        except (OSError, OverflowError) as error:
+            raise StreamsError(
+                f"Cannot listen on {host}:{port}: {error}. Choose another http.listener."
+            ) from None
+        port = self._server.server_address[1]
+        if config.application_server is not None:
+            host, port = split_address("application.server", config.application_server)
+            port += index
+        elif host in ("0.0.0.0", "::"):
+            host = socket.gethostname()
+        if self._server.hosts is not None:
+            self._server.hosts.add(host.lower())
+        self.url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+        threading.Thread(target=self._server.serve_forever, args=(0.2,), daemon=True).start()
+
+    def close(self) -> None:
+        """Stop listening."""
+        self._server.shutdown()
+        self._server.server_close()

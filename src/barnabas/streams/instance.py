@@ -1,0 +1,237 @@
+"""A worker on this machine: its ports, state directory and HTTP endpoint, on one event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from importlib.util import find_spec
+from typing import Final, TypeVar
+
+from barnabas.extras import install_hint
+from barnabas.host import open_ports
+from barnabas.streams.config import Settings
+from barnabas.streams.errors import StoreNotAvailable
+from barnabas.streams.queries import Answer, Query, answer
+from barnabas.streams.restore import RestoreProgress
+from barnabas.streams.state.directory import StateDirectory
+from barnabas.streams.state.storage import StorageEngine
+from barnabas.streams.status import ProcessStatus, State, process_status
+from barnabas.streams.worker import Worker, WorkerOptions
+from barnabas.topology.errors import StreamsError
+from barnabas.topology.plan import Plan
+
+T = TypeVar("T")
+CALL_TIMEOUT_S: Final = 30.0
+_log = logging.getLogger("barnabas.streams")
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """What each process of a `KafkaStreams` is started with."""
+
+    plan: Plan
+    settings: Settings
+    instance_id: str
+    persistent: bool
+    """Whether stores that do not say otherwise are in RocksDB."""
+    state_listener: Callable[[State], object] | None = None
+    restore_listener: Callable[[RestoreProgress], object] | None = None
+
+    @property
+    def state_root(self) -> str:
+        """The directory of its local state."""
+        return os.path.join(self.settings.streams.state_dir, self.plan.application_id)
+
+
+def _store_choices(plan: Plan) -> list[bool | None]:
+    subs = (*plan.subtopologies.values(), *plan.global_subtopologies.values())
+    return [spec.persistent for sub in subs for spec in sub.stores.values()]
+
+
+def persistent_by_default(plan: Plan, default_dsl_store: str | None) -> bool:
+    """RocksDB if it is installed. Raises `StreamsError` if it is asked for and is not."""
+    if find_spec("rocksdict") is not None:
+        return default_dsl_store != "in_memory"
+    choices = _store_choices(plan)
+    if True in choices or (None in choices and default_dsl_store == "rocksdb"):
+        raise StreamsError(f"Persistent stores need RocksDB: {install_hint('rocksdb')}")
+    if None in choices and default_dsl_store is None:
+        _log.warning(
+            "State is kept in memory, and restored from its changelogs at each start. "
+            "To keep it on disk: %s",
+            install_hint("rocksdb"),
+        )
+    return False
+
+
+def _engine(application: Application) -> StorageEngine | None:
+    choices = _store_choices(application.plan)
+    if True not in choices and not (application.persistent and None in choices):
+        return None
+    from barnabas.streams.state.rocksdb import RocksDbEngine
+
+    return RocksDbEngine(application.settings.streams.rocksdb_memory_bytes)
+
+
+class Instance:
+    """Starts on `loop` when it is made. Its methods may be called from any thread."""
+
+    def __init__(
+        self, application: Application, loop: asyncio.AbstractEventLoop, index: int = 0
+    ) -> None:
+        self._application = application
+        self._loop = loop
+        self._index = index
+        self._worker: Worker | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._paused = False
+        self.state = State.CREATED
+        self.started: Future[None] = Future()
+        """Done when the topics are checked and the group is being joined, or when that fails."""
+        self.finished: Future[None] = Future()
+        loop.call_soon_threadsafe(self._launch)
+
+    def _launch(self) -> None:
+        self._task = self._loop.create_task(self._live())
+        self._task.add_done_callback(self._ended)
+
+    async def _live(self) -> None:
+        application = self._application
+        async with AsyncExitStack() as stack:
+            ports = open_ports(self._loop, threads=2)
+            stack.callback(ports.close)
+            directory = StateDirectory(
+                ports,
+                application.state_root,
+                _engine(application),
+                persistent=application.persistent,
+            )
+            stack.callback(directory.close)
+            options = WorkerOptions(
+                application.instance_id,
+                self._index,
+                self._open_endpoint(stack),
+                application.restore_listener,
+                self._turned,
+            )
+            worker = Worker(ports, application.plan, application.settings, directory, options)
+            stack.push_async_callback(worker.close)
+            stack.callback(setattr, self, "_worker", None)
+            await worker.start()
+            self._worker, worker.paused = worker, self._paused
+            self._enter(State.REBALANCING)
+            self.started.set_result(None)
+            await worker.run()
+
+    def _open_endpoint(self, stack: AsyncExitStack) -> str | None:
+        config = self._application.settings.streams
+        if config.http_listener is None:
+            return config.application_server and f"http://{config.application_server}"
+        from barnabas.streams.http import Endpoint
+
+        endpoint = Endpoint(self, self._application.plan, config, self._index)
+        stack.callback(endpoint.close)
+        _log.info("Queries and metrics: %s", endpoint.url)
+        return endpoint.url
+
+    def _turned(self) -> None:
+        if self._worker is not None and not self._worker.stopping:
+            self._enter(State.RUNNING if self._worker.running else State.REBALANCING)
+
+    def _enter(self, state: State) -> None:
+        if state is self.state:
+            return
+        self.state = state
+        try:
+            if self._application.state_listener is not None:
+                self._application.state_listener(state)
+        except Exception:
+            _log.exception("The state listener failed.")
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None and self.started.done():
+            _log.error("The application has stopped: %s", error)
+        self._enter(State.NOT_RUNNING if error is None else State.ERROR)
+        for future in (self.finished, self.started):
+            if future.done():
+                continue
+            if error is None:
+                future.set_result(None)
+            else:
+                future.set_exception(error)
+
+    @property
+    def on_loop(self) -> bool:
+        """Whether the caller runs on the worker's loop, and so must not wait for it."""
+        try:
+            return asyncio.get_running_loop() is self._loop
+        except RuntimeError:
+            return False
+
+    def stop(self, timeout: float) -> None:
+        """Ask for a last commit and the end; after `timeout` seconds it ends without the commit."""
+
+        def give_up() -> None:
+            if self._worker is not None and self._task is not None:
+                _log.warning(
+                    "No last commit within %g s; its records are processed again.", timeout
+                )
+                self._task.cancel()
+
+        def stop() -> None:
+            if self.finished.done() or self.state is State.PENDING_SHUTDOWN:
+                return
+            if self._worker is not None:
+                self._worker.stop()
+                timer = self._loop.call_later(timeout, give_up)
+                self.finished.add_done_callback(lambda _: timer.cancel())
+            elif self._task is not None and not self.started.done():
+                self._task.cancel()
+            self._enter(State.PENDING_SHUTDOWN)
+
+        if not self.finished.done():
+            self._loop.call_soon_threadsafe(stop)
+
+    def pause(self, paused: bool) -> None:
+        """Stop or go on processing; restores, commits and queries go on."""
+        self._paused = paused
+        if (worker := self._worker) is not None:
+            worker.paused = paused
+
+    def status(self) -> list[ProcessStatus]:
+        """Nothing while the worker does not run."""
+        try:
+            return [self._call(lambda worker: process_status(worker, self.state))]
+        except StoreNotAvailable:
+            return []
+
+    def query(self, query: Query) -> list[Answer]:
+        """Raises `StoreNotAvailable`."""
+        return [self._call(lambda worker: answer(worker, query))]
+
+    def _call(self, function: Callable[[Worker], T]) -> T:
+        """Run `function` on the worker's loop."""
+        result: Future[T] = Future()
+
+        def call() -> None:
+            try:
+                if self._worker is None:
+                    raise StoreNotAvailable("The application is not running.")
+                result.set_result(function(self._worker))
+            except Exception as error:
+                result.set_exception(error)
+
+        if self.on_loop or self._worker is None:
+            call()
+        else:
+            self._loop.call_soon_threadsafe(call)
+        try:
+            return result.result(CALL_TIMEOUT_S)
+        except TimeoutError:
+            raise StoreNotAvailable("A processing step is blocking the application.") from None

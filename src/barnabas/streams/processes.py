@@ -1,0 +1,200 @@
+"""`processes=N`: forks N workers, since a topology's lambdas cannot be pickled, and supervises them.
+
+Each child is a member of the group with a slot of its own in the state directory. The parent holds
+no tasks. When one child ends all are stopped, and a child whose parent has died stops by itself.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import pickle
+import signal
+import threading
+import traceback
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from typing import Any, Final, NamedTuple
+
+from barnabas.host.background import LoopThread
+from barnabas.host.clock import monotonic_ms
+from barnabas.streams.errors import StoreNotAvailable
+from barnabas.streams.instance import Application, Instance
+from barnabas.streams.queries import Answer, Query
+from barnabas.streams.status import ProcessStatus, State
+from barnabas.topology.errors import StreamsError
+
+POLL_S: Final = 0.1
+STOP_S: Final = 30.0
+CLOSE_S: Final = 15.0
+"""What a child gets after its last commit to disconnect, before it is killed."""
+
+
+class _Report(NamedTuple):
+    state: State
+    started: bool
+    finished: bool
+    error: BaseException | None
+
+
+def _portable(error: BaseException) -> BaseException:
+    """The error as it can cross a pipe, with its tracebacks as a note."""
+    text = "".join(traceback.format_exception(error.__cause__ or error))
+    try:
+        copy: BaseException = pickle.loads(pickle.dumps(error))
+    except Exception:
+        copy = StreamsError(str(error))
+    if error.__cause__ is not None or not isinstance(error, StreamsError):
+        copy.add_note(f"In the worker process:\n{text}")
+    return copy
+
+
+def _report(instance: Instance) -> _Report:
+    started, finished = instance.started.done(), instance.finished.done()
+    error = instance.finished.exception() if finished else None
+    return _Report(instance.state, started, finished, error and _portable(error))
+
+
+def _serve(
+    application: Application, index: int, pipe: Connection, inherited: Sequence[Connection]
+) -> None:
+    """The main thread of a child: answers the parent until it hangs up."""
+    for other in inherited:
+        other.close()
+    signal.set_wakeup_fd(-1)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to the parent too
+    thread = LoopThread("barnabas-streams")
+    instance = Instance(application, thread.loop, index)
+    signal.signal(signal.SIGTERM, lambda *_: instance.stop(STOP_S))
+    with suppress(EOFError, OSError):
+        while True:
+            method, arguments = pipe.recv()
+            try:
+                found = getattr(instance, method)(*arguments) if method else _report(instance)
+                reply = pickle.dumps((found, None))
+            except Exception as error:
+                reply = pickle.dumps((None, _portable(error)))
+            pipe.send_bytes(reply)
+    instance.stop(STOP_S)
+    with suppress(TimeoutError):
+        instance.finished.exception(STOP_S + CLOSE_S)
+
+
+class _Child:
+    def __init__(self, application: Application, index: int, older: Sequence[_Child]) -> None:
+        context = multiprocessing.get_context("fork")
+        self.pipe, theirs = context.Pipe()
+        inherited = [self.pipe, *(child.pipe for child in older)]
+        self.process = context.Process(
+            target=_serve, args=(application, index, theirs, inherited), daemon=True
+        )
+        self.process.start()
+        theirs.close()
+        self._lock = threading.Lock()
+
+    def call(self, method: str, *arguments: object) -> Any:
+        with self._lock:
+            try:
+                self.pipe.send((method, arguments))
+                found, error = self.pipe.recv()
+            except (EOFError, OSError):
+                raise StoreNotAvailable("The application is not running.") from None
+        if error is not None:
+            raise error
+        return found
+
+    def report(self) -> _Report:
+        try:
+            found: _Report = self.call("")
+        except StoreNotAvailable:
+            self.process.join(CLOSE_S)
+            code = self.process.exitcode or 0
+            how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+            error = StreamsError(f"Worker process {self.process.pid} {how}.")
+            return _Report(State.ERROR, True, True, error)
+        return found
+
+    def close(self, *, kill: bool) -> None:
+        if kill:
+            self.process.kill()
+        with self._lock:
+            self.pipe.close()
+        self.process.join(CLOSE_S)
+        self.process.kill()
+
+
+class ProcessGroup:
+    """Has the methods of `Instance`, for all children together."""
+
+    on_loop = False
+
+    def __init__(self, application: Application) -> None:
+        self._children: list[_Child] = []
+        for index in range(application.settings.streams.processes):
+            self._children.append(_Child(application, index, self._children))
+        self.state = State.CREATED
+        self.started: Future[None] = Future()
+        self.finished: Future[None] = Future()
+        self._timeout: float | None = None
+        self._wake = threading.Event()
+        threading.Thread(target=self._supervise, name="barnabas-streams", daemon=True).start()
+
+    def _supervise(self) -> None:
+        while self._timeout is None:
+            reports = [child.report() for child in self._children]
+            if any(report.finished for report in reports):
+                break
+            running = all(report.state is State.RUNNING for report in reports)
+            if all(report.started for report in reports):
+                self.state = State.RUNNING if running else State.REBALANCING
+                if not self.started.done():
+                    self.started.set_result(None)
+            self._wake.wait(POLL_S)
+        self.state = State.PENDING_SHUTDOWN
+        error = self._stop_children(STOP_S if self._timeout is None else self._timeout)
+        self.state = State.NOT_RUNNING if error is None else State.ERROR
+        for future in (self.finished, self.started):
+            if future.done():
+                continue
+            if error is None:
+                future.set_result(None)
+            else:
+                future.set_exception(error)
+
+    def _stop_children(self, timeout: float) -> BaseException | None:
+        for child in self._children:
+            with suppress(StoreNotAvailable):
+                child.call("stop", timeout)
+        deadline = monotonic_ms() + (timeout + CLOSE_S) * 1_000
+        while True:
+            reports = [child.report() for child in self._children]
+            if all(report.finished for report in reports) or monotonic_ms() > deadline:
+                break
+            threading.Event().wait(POLL_S / 4)
+        for child, report in zip(self._children, reports, strict=True):
+            child.close(kill=not report.finished)
+        return next((report.error for report in reports if report.error is not None), None)
+
+    def stop(self, timeout: float) -> None:
+        """See `Instance`."""
+        self._timeout = timeout
+        self._wake.set()
+
+    def pause(self, paused: bool) -> None:
+        """See `Instance`."""
+        for child in self._children:
+            with suppress(StoreNotAvailable):
+                child.call("pause", paused)
+
+    def status(self) -> list[ProcessStatus]:
+        """See `Instance`."""
+        found: list[ProcessStatus] = []
+        for child in self._children:
+            with suppress(StoreNotAvailable):
+                found += child.call("status")
+        return found
+
+    def query(self, query: Query) -> list[Answer]:
+        """See `Instance`."""
+        return [each for child in self._children for each in child.call("query", query)]

@@ -1,0 +1,216 @@
+"""Interactive queries: read the stores of the tasks on this instance, and find the other ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from barnabas.client.producer.hashes import murmur2
+from barnabas.streams.assignor import TaskId
+from barnabas.streams.errors import StoreNotAvailable, UnknownStore
+from barnabas.streams.task import TaskState
+from barnabas.streams.worker import Worker
+from barnabas.topology.plan import Plan, SubTopology
+from barnabas.topology.state.spec import StoreSpec
+
+_METHODS: Final = {
+    "key_value": ("get", "get_with_timestamp", "range", "prefix", "all"),
+    "window": ("get", "fetch", "fetch_all", "all"),
+    "session": ("get", "fetch", "find_sessions", "all"),
+    "versioned": ("get", "history"),
+}
+
+
+class KeyLocation(NamedTuple):
+    """Where a key is. A global store has every key locally, with `partition` -1."""
+
+    partition: int
+    local: bool
+    endpoint: str | None
+    """The URL of the instance that runs the partition's task, if it has one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """A call of a store's method on each task of a process. Without a method it only locates."""
+
+    store: str
+    method: str | None
+    arguments: tuple[Any, ...] = ()
+    keywords: Mapping[str, Any] = field(default_factory=dict)
+    keyed: bool = False
+    """Whether the first argument is a key."""
+    stale: bool = False
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The results of one process, by partition."""
+
+    results: Mapping[int, Any]
+    current: frozenset[int]
+    """The partitions whose results are from a running task."""
+    location: KeyLocation | None = None
+
+
+def stores_of(plan: Plan) -> dict[str, tuple[SubTopology, StoreSpec]]:
+    """The stores that can be queried."""
+    return {
+        name: (sub, spec)
+        for sub in (*plan.subtopologies.values(), *plan.global_subtopologies.values())
+        for name, spec in sub.stores.items()
+        if spec.kind in _METHODS
+    }
+
+
+def _result(store: Any, query: Query) -> Any:
+    if query.method is None:
+        return None
+    found = getattr(store, query.method)(*query.arguments, **query.keywords)
+    return list(islice(found, query.limit)) if isinstance(found, Iterator) else found
+
+
+def answer(worker: Worker, query: Query) -> Answer:
+    """Call on the worker's loop. Raises `StoreNotAvailable`."""
+    sub, spec = stores_of(worker.plan)[query.store]
+    if worker.plan.global_subtopologies.get(sub.id) is sub:
+        executor = worker.global_state.executor
+        if executor is None or not worker.global_state.loaded:
+            raise StoreNotAvailable(f"Global store {query.store!r} is being loaded. Try again.")
+        found = _result(executor.store(query.store), query)
+        return Answer({-1: found}, frozenset({-1}), KeyLocation(-1, True, None))
+    config = worker.settings.task
+    topic = f"{worker.plan.application_id}-{query.store}-changelog"
+    results, current = {}, set()
+    for task in worker.tasks.tasks.values():
+        if task.id.subtopology != sub.id or task.state is TaskState.SUSPENDED:
+            continue
+        if task.executor is not None:
+            results[task.id.partition] = _result(task.executor.store(query.store), query)
+            current.add(task.id.partition)
+        elif query.stale:
+            store = spec.open_read_only(task.stores[query.store], config, topic)
+            results[task.id.partition] = _result(store, query)
+        elif task.active and not query.keyed:
+            raise StoreNotAvailable(f"Task {task.id} is restoring {query.store!r}. Try again.")
+    rebalancer = worker.rebalancer
+    if rebalancer is None or rebalancer.group.generation_id < 0:
+        if not (query.stale and results):
+            raise StoreNotAvailable("The instance is joining its group. Try again.")
+    if rebalancer is None or not query.keyed:
+        return Answer(results, frozenset(current))
+    count = max(rebalancer.topics.layout.tasks[sub.id], 1)
+    key = spec.key_bytes(query.arguments[0], config, topic)
+    owner = TaskId(sub.id, (murmur2(key) & 0x7FFFFFFF) % count)
+    assignment = rebalancer.assignment
+    location = KeyLocation(
+        owner.partition, owner in assignment.tasks.active, assignment.endpoints.get(owner)
+    )
+    return Answer(results, frozenset(current), location)
+
+
+class ReadOnlyStore:
+    """A store across the tasks of one instance. Results are copies; scans return lists.
+
+    A lookup by key raises `StoreNotAvailable` if the key's task is elsewhere or restoring. A scan
+    covers this instance's tasks, one partition after the other. Queries see uncommitted updates.
+    """
+
+    def __init__(
+        self, plan: Plan, name: str, ask: Callable[[Query], list[Answer]], *, stale: bool = False
+    ) -> None:
+        stores = stores_of(plan)
+        if name not in stores:
+            known = ", ".join(sorted(stores)) or "none"
+            raise UnknownStore(f"There is no store {name!r}. The topology has: {known}.")
+        self.name = name
+        self.kind = stores[name][1].kind
+        self._ask = ask
+        self._stale = stale
+
+    def _query(
+        self, method: str | None, arguments: tuple[Any, ...], keyed: bool, **keywords: Any
+    ) -> tuple[dict[int, Any], list[Answer]]:
+        if method is not None and method not in _METHODS[self.kind]:
+            raise TypeError(
+                f"{self.name!r} is a {self.kind} store: it has {', '.join(_METHODS[self.kind])}"
+            )
+        limit = keywords.pop("limit", None)
+        answers = self._ask(
+            Query(self.name, method, arguments, keywords, keyed, self._stale, limit)
+        )
+        results = {p: found for each in answers for p, found in each.results.items()}
+        results |= {p: each.results[p] for each in answers for p in each.current}
+        return results, answers
+
+    def locate(self, key: Any) -> KeyLocation:
+        """Where the key belongs, if its records are partitioned as Kafka does by default."""
+        return _location(self._query(None, (key,), True)[1])
+
+    def _by_key(self, method: str, *arguments: Any, **keywords: Any) -> Any:
+        results, answers = self._query(method, arguments, True, **keywords)
+        location = _location(answers)
+        # Another partitioner may have put the key into another of the local tasks.
+        for partition in sorted(results, key=lambda each: each != location.partition):
+            found = results[partition]
+            empty = found is None or (method != "get" and isinstance(found, list) and not found)
+            if not empty:
+                return found
+        if location.partition in results:
+            return results[location.partition]
+        where = f"Partition {location.partition} of {self.name!r}"
+        if location.local:
+            raise StoreNotAvailable(f"{where} is being restored. Try again.")
+        other = location.endpoint or "another instance"
+        raise StoreNotAvailable(f"{where} is on {other}.", location.endpoint)
+
+    def _scan(self, method: str, *arguments: Any, **keywords: Any) -> list[tuple[Any, Any]]:
+        results, _ = self._query(method, arguments, False, **keywords)
+        return [row for _, rows in sorted(results.items()) for row in rows][: keywords.get("limit")]
+
+    def get(self, key: Any, *time_ms: int) -> Any:
+        """The value or None. A window store also takes the window's start; a versioned one may take
+        a time, and returns a `VersionedRecord`."""
+        return self._by_key("get", key, *time_ms)
+
+    def get_with_timestamp(self, key: Any) -> Any:
+        """A key-value store's value with the time of its last update, or None."""
+        return self._by_key("get_with_timestamp", key)
+
+    def fetch(self, key: Any, *span_ms: int, **options: Any) -> list[tuple[Any, Any]]:
+        """A key's windows (that start from and to these times) or sessions, with their values."""
+        return list(self._by_key("fetch", key, *span_ms, **options))
+
+    def find_sessions(
+        self, key: Any, earliest_end_ms: int, latest_start_ms: int, **options: Any
+    ) -> list[tuple[Any, Any]]:
+        """A key's sessions that overlap a span."""
+        return list(self._by_key("find_sessions", key, earliest_end_ms, latest_start_ms, **options))
+
+    def history(self, key: Any, *span_ms: int) -> list[Any]:
+        """A key's versions, oldest first."""
+        return list(self._by_key("history", key, *span_ms))
+
+    def all(self, **options: Any) -> list[tuple[Any, Any]]:
+        """All entries. Every scan takes `limit`, and holds up processing while it runs."""
+        return self._scan("all", **options)
+
+    def range(self, first: Any = None, last: Any = None, **options: Any) -> list[tuple[Any, Any]]:
+        """The entries from one key to another, by their serialized bytes."""
+        return self._scan("range", first, last, **options)
+
+    def prefix(self, prefix: Any, **options: Any) -> list[tuple[Any, Any]]:
+        """The entries whose serialized key begins so."""
+        return self._scan("prefix", prefix, **options)
+
+    def fetch_all(self, *span_ms: int, **options: Any) -> list[tuple[Any, Any]]:
+        """The windows of all keys that start from and to these times."""
+        return self._scan("fetch_all", *span_ms, **options)
+
+
+def _location(answers: list[Answer]) -> KeyLocation:
+    locations = [each.location for each in answers if each.location is not None]
+    return max(locations, key=lambda location: location.local)

@@ -1,0 +1,121 @@
+"""Reads partitions into one bounded queue each, over connections of its own."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from barnabas.client.cluster import Address, Cluster
+from barnabas.client.consumer.records import Batch
+from barnabas.client.consumer.unpacking import Runs
+from barnabas.client.errors import ClientError
+from barnabas.client.fetching.core import FetchedBatch, Lost, TopicPartition
+from barnabas.client.fetching.fetcher import Fetcher
+from barnabas.ports import Ports
+from barnabas.streams.config import ConsumerSettings
+from barnabas.topology.errors import StreamsError
+from barnabas.wire.errors import KafkaError
+
+QUEUE_BYTES: Final = 512 << 10
+"""A partition is not fetched while this much of it waits."""
+TAKE_BYTES: Final = 1 << 20
+TAKE_RECORDS: Final = 4_096
+
+
+@dataclass(slots=True)
+class _Queue:
+    position: int
+    batches: deque[FetchedBatch] = field(default_factory=deque)
+    size: int = 0
+    paused: bool = False
+
+
+class PartitionReader:
+    """`wake` is called when a fetch has been answered; call `poll` then."""
+
+    def __init__(
+        self,
+        ports: Ports,
+        addresses: Sequence[Address],
+        settings: ConsumerSettings,
+        wake: Callable[[], None],
+    ) -> None:
+        self._cluster = Cluster(ports, addresses, settings.client)
+        # Without sessions each response tells the end of every partition, which `lag` needs.
+        fetching = replace(settings.consumer.fetching(), sessions=False, shared_fetch_bytes=0)
+        self._fetcher = Fetcher(self._cluster, fetching, wake)
+        self._core = self._fetcher.core
+        self._runs = Runs(fetching.max_inflated_batch_bytes)
+        self._queues: dict[TopicPartition, _Queue] = {}
+
+    async def close(self) -> None:
+        """Stop fetching, and disconnect."""
+        await self._fetcher.close()
+        await self._cluster.close()
+
+    def seek(self, name: TopicPartition, offset: int) -> None:
+        """Read a partition from an offset."""
+        self.drop(name)
+        self._queues[name] = _Queue(offset)
+        self._core.add(name, offset)
+
+    def drop(self, name: TopicPartition) -> None:
+        """Stop reading a partition, if it is read."""
+        self._queues.pop(name, None)
+        self._core.drop(name)
+
+    def poll(self) -> None:
+        """Queue what has arrived, and fetch more. Raises `StreamsError`."""
+        try:
+            while (batch := self._core.take_batch()) is not None:
+                queue = self._queues[batch.topic, batch.partition]
+                queue.batches.append(batch)
+                queue.size += batch.header.size
+        except (ClientError, KafkaError) as error:
+            raise StreamsError(f"Cannot read: {error}") from error
+        for name, queue in self._queues.items():
+            if queue.paused != (queue.size >= QUEUE_BYTES):
+                queue.paused = not queue.paused
+                self._core.pause(name, queue.paused)
+        self._fetcher.pump()
+
+    def take(self, name: TopicPartition) -> list[Batch]:
+        """The next few thousand records, decoded; `position` moves past them and past markers."""
+        queue = self._queues[name]
+        taken: list[Batch] = []
+        records, least = 0, queue.size - TAKE_BYTES
+        while queue.batches and records < TAKE_RECORDS and queue.size > least:
+            last = queue.batches.popleft()
+            queue.size -= last.header.size
+            if last.visible:
+                try:
+                    batch, used = self._runs.decoded(last, queue.batches)
+                except ClientError as error:
+                    raise StreamsError(f"Cannot read: {error}") from error
+                for _ in range(used - 1):
+                    last = queue.batches.popleft()
+                    queue.size -= last.header.size
+                if len(batch):
+                    taken.append(batch)
+                    records += len(batch)
+            queue.position = last.header.next_offset
+        return taken
+
+    def has_queued(self, name: TopicPartition) -> bool:
+        """Whether `take` would move the position."""
+        return bool(self._queues[name].batches)
+
+    def position(self, name: TopicPartition) -> int:
+        """The offset after all that was taken."""
+        return self._queues[name].position
+
+    def lag(self, name: TopicPartition) -> int | None:
+        """Readable offsets after the position; None before the first response."""
+        end = self._core.readable_end(name)
+        return None if end < 0 else max(end - self._queues[name].position, 0)
+
+    def out_of_range(self, name: TopicPartition) -> Lost | None:
+        """Set when the queue is empty and the position is not in the log; `seek` clears it."""
+        return None if self._queues[name].batches else self._core.out_of_range.get(name)

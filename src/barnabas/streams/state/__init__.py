@@ -1,0 +1,1 @@
+"""Local state: the directory, RocksDB, and the writes that wait for their commit."""

@@ -1,0 +1,183 @@
+"""The state directory of one process.
+
+    <state.dir>/<application.id>/<slot>/.lock
+                                        metadata.json     format version, process id, store shapes
+                                        <task>/<store>/   RocksDB
+                                        global/<store>/
+
+A process takes the first slot (0, 1, ...) that no other has locked, so any number of them can share
+one `state.dir`, and a restarted one finds its state and its identity again.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+from collections.abc import Mapping
+from functools import partial
+from itertools import count
+from typing import Final
+from urllib.parse import quote
+
+from barnabas.ports import Disk, Ports
+from barnabas.streams.assignor import TaskId
+from barnabas.streams.errors import StorageError
+from barnabas.streams.state.storage import MemoryStorage, Storage, StorageEngine
+from barnabas.streams.state.store import LocalStore
+from barnabas.topology.errors import StreamsError, TopologyError
+from barnabas.topology.state.spec import StoreSpec
+
+FORMAT_VERSION: Final = 1
+GLOBAL: Final = "global"
+_METADATA: Final = "metadata.json"
+_log = logging.getLogger("barnabas.streams")
+
+
+class StateDirectory:
+    """A locked slot. `persistent` is the default for stores that do not say."""
+
+    def __init__(
+        self, ports: Ports, root: str, engine: StorageEngine | None, *, persistent: bool
+    ) -> None:
+        """Raises `StreamsError`."""
+        self._disk = ports.disk
+        self._engine = engine
+        self._persistent = persistent
+        self.process_id = ports.random.bytes(8).hex()
+        self._shapes: dict[str, list[str]] = {}
+        try:
+            for self.slot in count():
+                self.path = f"{root}/{self.slot}"
+                self._disk.make_dirs(self.path)
+                try:
+                    self.close = self._disk.lock(f"{self.path}/.lock")
+                except BlockingIOError:
+                    continue
+                break
+            try:
+                self._read_metadata()
+            except BaseException:
+                self.close()
+                raise
+        except OSError as error:
+            raise StreamsError(
+                f"Cannot use the state directory {root}: {error}. Set state.dir to a writable place."
+            ) from error
+
+    def _read_metadata(self) -> None:
+        path = f"{self.path}/{_METADATA}"
+        if not self._disk.exists(path):
+            self._write_metadata()
+            return
+        file = self._disk.open(path)
+        try:
+            found = json.loads(file.pread(file.size(), 0))
+            if found["version"] != FORMAT_VERSION:
+                raise ValueError(f"its format is {found['version']}, not {FORMAT_VERSION}")
+            self.process_id, self._shapes = str(found["process_id"]), dict(found["stores"])
+        except (ValueError, KeyError, TypeError) as error:
+            raise StreamsError(
+                f"Cannot read {path}: {error}. Run the version of Barnabas that wrote it, or "
+                f"delete {self.path} to restore the state from the changelogs."
+            ) from error
+        finally:
+            file.close()
+
+    def _write_metadata(self) -> None:
+        content = {"version": FORMAT_VERSION, "process_id": self.process_id, "stores": self._shapes}
+        path = f"{self.path}/{_METADATA}"
+        self._disk.make_dirs(self.path)
+        self._disk.unlink(f"{path}.tmp")
+        file = self._disk.open(f"{path}.tmp", create=True)
+        try:
+            file.pwritev([json.dumps(content, indent=1).encode()], 0)
+            file.sync()
+        finally:
+            file.close()
+        self._disk.rename(f"{path}.tmp", path)
+        self._disk.sync_dir(self.path)
+
+    def check_shapes(self, stores: Mapping[str, tuple[str, str]]) -> None:
+        """Refuse a store that has changed its shape but not its changelog; remember the rest.
+
+        `stores` has each store's fingerprint and the id of its changelog.
+        """
+        for name, (fingerprint, topic_id) in stores.items():
+            old, old_id = self._shapes.get(name, (fingerprint, topic_id))
+            if old != fingerprint and old_id == topic_id:
+                raise TopologyError(
+                    f"Store {name!r} holds state of the shape {old!r}, but the topology now makes "
+                    f"it {fingerprint!r}. Change it back, give the store a new name, or start over "
+                    f"with `barnabas streams reset` and without {self.path}."
+                )
+        shapes = self._shapes | {name: list(shape) for name, shape in stores.items()}
+        if shapes != self._shapes:
+            self._shapes = shapes
+            self._write_metadata()
+
+    def tasks(self) -> list[TaskId]:
+        """The tasks that have a directory."""
+        names = self._disk.list_dir(self.path)
+        return [TaskId.parse(name) for name in names if re.fullmatch(r"[0-9]+_[0-9]+", name)]
+
+    def is_persistent(self, spec: StoreSpec) -> bool:
+        """Whether the store is kept on disk."""
+        return self._persistent if spec.persistent is None else spec.persistent
+
+    def open_store(self, task: str, spec: StoreSpec, *, logged: bool) -> LocalStore:
+        """Open a store of a task (or `GLOBAL`). One that is damaged is wiped if it is `logged`."""
+        if not self.is_persistent(spec):
+            return LocalStore(lambda _wipe: MemoryStorage())
+        path = f"{self.path}/{task}/{quote(spec.name, safe='').replace('.', '%2E')}"
+        return LocalStore(partial(self._open_storage, path, logged))
+
+    def _open_storage(self, path: str, logged: bool, wipe: bool) -> Storage:
+        assert self._engine is not None
+        try:
+            if not self._disk.exists(f"{self.path}/{_METADATA}"):  # deleted under our feet
+                self._write_metadata()
+            if wipe:
+                _remove(self._disk, path)
+            self._disk.make_dirs(path)
+        except OSError as error:
+            raise StorageError(f"Cannot create {path}: {error}") from error
+        try:
+            return self._engine(path)
+        except StorageError as error:
+            if wipe or not logged:
+                raise StreamsError(f"Cannot open a store. {error}") from error
+            _log.warning("%s. The store is deleted and restored from its changelog.", error)
+            return self._open_storage(path, logged, True)
+
+    def remove_task(self, task: TaskId) -> None:
+        """Delete the files of a task whose stores are closed."""
+        _remove(self._disk, f"{self.path}/{task}")
+
+
+def _remove(disk: Disk, path: str) -> None:
+    """Renames first, so that a crash leaves no half of a store behind."""
+    doomed = f"{path}.deleted"
+    disk.remove_tree(doomed)
+    if disk.exists(path):
+        disk.rename(path, doomed)
+        disk.sync_dir(path.rpartition("/")[0])
+        disk.remove_tree(doomed)
+
+
+def clean_up(disk: Disk, root: str) -> None:
+    """Delete all local state of an application. Raises `StreamsError` while a process uses it."""
+    if not disk.is_dir(root):
+        return
+    releases = []
+    slots = [f"{root}/{name}" for name in disk.list_dir(root) if re.fullmatch(r"[0-9]+", name)]
+    try:
+        for slot in slots:
+            releases.append(disk.lock(f"{slot}/.lock"))
+        for slot in slots:
+            _remove(disk, slot)
+    except BlockingIOError:
+        raise StreamsError(f"{root} is in use. Stop the application first.") from None
+    finally:
+        for release in releases:
+            release()

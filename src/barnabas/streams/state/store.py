@@ -1,0 +1,181 @@
+"""One store of one task: committed storage, and the writes since the last commit above it.
+
+Storage only ever holds committed state, with the changelog offset that it reflects. So a crash or an
+aborted transaction costs a replay of the changelog's tail, never a full restore.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedList
+
+from barnabas.streams.errors import StorageError
+from barnabas.streams.state.storage import Changes, KeyRange, Storage
+
+_ENTRY_BYTES: Final = 150
+"""What Python needs for a dict entry and two `bytes`, beside their content."""
+
+
+class Checkpoint(NamedTuple):
+    """How much of its changelog a store reflects."""
+
+    topic_id: str
+    """A changelog that was deleted and made again has another id."""
+    offsets: Mapping[int, int]
+    """The next offset to apply, by partition. Only a global store has several."""
+    written_ms: int
+
+    def encode(self) -> bytes:
+        """As JSON."""
+        return json.dumps(self._asdict()).encode()
+
+    @classmethod
+    def decode(cls, data: bytes | None) -> Checkpoint:
+        """The reverse of `encode`; None is a store that has never committed."""
+        if data is None:
+            return cls("", {}, 0)
+        found = json.loads(data)
+        offsets = {int(partition): offset for partition, offset in found["offsets"].items()}
+        return cls(found["topic_id"], offsets, found["written_ms"])
+
+
+class LocalStore:
+    """A `Backend`. `open_storage(wipe)` opens the storage, after deleting its files if told to."""
+
+    def __init__(self, open_storage: Callable[[bool], Storage]) -> None:
+        self._open = open_storage
+        self._storage = open_storage(False)
+        self.checkpoint = Checkpoint.decode(self._storage.checkpoint())
+        self.failure: StorageError | None = None
+        """Kept here because a user's error handler may swallow it."""
+        self.uncommitted_bytes = 0
+        self._changes: dict[bytes, bytes | None] = {}
+        self._order: SortedList[bytes] | None = None
+        self._deleted: list[KeyRange] = []
+
+    def get(self, key: bytes, /) -> bytes | None:
+        """See `Backend`."""
+        if key in self._changes:
+            return self._changes[key]
+        if self._deleted and self._in_deleted_range(key):
+            return None
+        try:
+            return self._storage.get(key)
+        except StorageError as error:
+            self.failure = error
+            raise
+
+    def _in_deleted_range(self, key: bytes) -> bool:
+        return any(start <= key < stop for start, stop in self._deleted)
+
+    def write(self, changes: Changes, /) -> None:
+        """See `Backend`."""
+        mine, order = self._changes, self._order
+        if order is not None:
+            order.update([key for key in changes if key not in mine])
+        mine.update(changes)
+        content = sum(map(len, changes)) + sum(map(len, filter(None, changes.values())))
+        self.uncommitted_bytes += content + _ENTRY_BYTES * len(changes)
+        if order is not None:
+            # A store that is used as a queue would scan past its own tombstones again and again.
+            for key in [key for key, value in changes.items() if value is None]:
+                del mine[key]
+                if self.get(key) is None:
+                    order.remove(key)
+                else:
+                    mine[key] = None
+
+    def delete_range(self, start: bytes, stop: bytes, /) -> None:
+        """See `Backend`."""
+        if start >= stop:
+            return
+        for key in [key for key in self._changes if start <= key < stop]:
+            del self._changes[key]
+            if self._order is not None:
+                self._order.remove(key)
+        if self._deleted and self._deleted[-1][0] <= start <= self._deleted[-1][1]:
+            start, last_stop = self._deleted.pop()
+            stop = max(stop, last_stop)
+        self._deleted.append((start, stop))
+        self.uncommitted_bytes += _ENTRY_BYTES
+
+    def scan(
+        self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
+    ) -> list[tuple[bytes, bytes]]:
+        """See `Backend`. Merges the uncommitted changes into one page of storage after another."""
+        if self._order is None:
+            self._order = SortedList(self._changes)
+        found: list[tuple[bytes, bytes]] = []
+        page = limit
+        while len(found) < limit:
+            try:
+                rows = self._storage.scan(start, stop, page, reverse)
+            except StorageError as error:
+                self.failure = error
+                raise
+            if len(rows) < page:
+                found += self._merge(rows, start, stop, limit, reverse)
+                break
+            if reverse:
+                found += self._merge(rows, rows[-1][0], stop, limit, reverse)
+                stop = rows[-1][0]
+            else:
+                found += self._merge(rows, start, rows[-1][0] + b"\0", limit, reverse)
+                start = rows[-1][0] + b"\0"
+            page = max(page, min(page * 4, 1_024))
+        return found[:limit]
+
+    def _merge(
+        self,
+        rows: list[tuple[bytes, bytes]],
+        start: bytes,
+        stop: bytes | None,
+        limit: int,
+        reverse: bool,
+    ) -> list[tuple[bytes, bytes]]:
+        """`rows` are all that storage has in the range. Right for the first `limit` entries."""
+        assert self._order is not None
+        if self._deleted:
+            rows = [row for row in rows if not self._in_deleted_range(row[0])]
+        merged = dict(rows)
+        for key in self._order.irange(start, stop, (True, False), reverse):
+            value = self._changes[key]
+            if value is None:
+                merged.pop(key, None)
+                continue
+            merged[key] = value
+            limit -= 1
+            if not limit:
+                break
+        return sorted(merged.items(), reverse=reverse)
+
+    def commit(self, checkpoint: Checkpoint) -> None:
+        """Write the changes and the checkpoint to storage, atomically."""
+        try:
+            self._storage.apply(self._deleted, self._changes, checkpoint.encode())
+        except StorageError as error:
+            self.failure = error
+            raise
+        self.checkpoint = checkpoint
+        self.rollback()
+
+    def rollback(self) -> None:
+        """Forget the changes since the last commit."""
+        self._changes, self._order, self._deleted = {}, None, []
+        self.uncommitted_bytes = 0
+
+    def wipe(self) -> None:
+        """Delete everything."""
+        self.close()
+        self.checkpoint = Checkpoint.decode(None)
+        self.failure = StorageError("the store could not be created again")
+        self._storage = self._open(True)
+        self.failure = None
+
+    def close(self) -> None:
+        """Release the storage; uncommitted changes are lost."""
+        self.rollback()
+        self._storage.close()

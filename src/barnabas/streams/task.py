@@ -1,0 +1,295 @@
+"""One task on this process: its stores, and while it runs, its executor and input positions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum
+from functools import partial
+from typing import Final
+
+from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.offsets import OffsetAndMetadata
+from barnabas.client.timeout import within
+from barnabas.ports import Clock
+from barnabas.streams.assignor import TaskId
+from barnabas.streams.collector import RecordCollector
+from barnabas.streams.config import Settings
+from barnabas.streams.errors import StorageError
+from barnabas.streams.reader import PartitionReader
+from barnabas.streams.restore import Changelog
+from barnabas.streams.state.directory import StateDirectory
+from barnabas.streams.state.store import Checkpoint, LocalStore
+from barnabas.topology.engine.executor import GlobalExecutor, TaskExecutor
+from barnabas.topology.errors import StreamsError
+from barnabas.topology.plan import Plan
+
+SLICE_MS: Final = 50
+"""How long one call of the executor should hold the loop, on which heartbeats run too."""
+ASYNC_SLICE_MS: Final = 1_000
+MAX_RECORDS: Final = 8_192
+CHECKPOINT_MAX_AGE_MS: Final = 3_600_000
+COUNTERS: Final = ("processed", "dropped", "late", "punctuations", "dead_letters")
+
+
+class TaskState(Enum):
+    """Where a task stands. Only a running one has an executor."""
+
+    SUSPENDED = "suspended"
+    """Not assigned here; its stores stay open until the next assignment says otherwise."""
+    CREATED = "created"
+    """Assigned; its offsets are being looked up."""
+    RESTORING = "restoring"
+    """Reads its changelogs. A standby task stays here."""
+    RUNNING = "running"
+
+
+@dataclass(frozen=True, slots=True)
+class TaskContext:
+    """What all tasks of a process share."""
+
+    plan: Plan
+    settings: Settings
+    clock: Clock
+    directory: StateDirectory
+    inputs: PartitionReader
+    changelogs: PartitionReader
+    collector: RecordCollector
+
+
+class Task:
+    """Not reentrant: the worker's loop calls one method at a time."""
+
+    def __init__(self, task_id: TaskId, context: TaskContext) -> None:
+        self.id = task_id
+        self.subtopology = context.plan.subtopologies[task_id.subtopology]
+        self.state = TaskState.SUSPENDED
+        self.active = False
+        self.inputs: list[TopicPartition] = []
+        self.topic_ids: dict[str, str] = {}
+        self.committed: dict[TopicPartition, OffsetAndMetadata] = {}
+        self.positions: dict[TopicPartition, int] = {}
+        """The offset after the last processed record of each input."""
+        self.executor: TaskExecutor | None = None
+        self.stores: dict[str, LocalStore] = {}
+        self.changelogs: list[Changelog] = []
+        self._context = context
+        self._clock = context.clock
+        self._counted: Counter[str] = Counter()
+        self._seen: Mapping[str, int] = {}
+        self._idle_since: dict[str, int] = {}
+        self._limit = 1
+        self._has_output = False
+        try:
+            for name, spec in self.subtopology.stores.items():
+                log = self.subtopology.changelogs.get(name)
+                store = context.directory.open_store(str(task_id), spec, logged=log is not None)
+                self.stores[name] = store
+                if log is not None:
+                    apply = partial(spec.restore, store)
+                    changelog = Changelog(name, store, log.name, context.changelogs, apply)
+                    self.changelogs.append(changelog)
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def offset_sum(self) -> int:
+        """How much of the changelogs the stores reflect."""
+        return sum(sum(log.store.checkpoint.offsets.values()) for log in self.changelogs)
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        """The memory that writes since the last commit take."""
+        return sum(store.uncommitted_bytes for store in self.stores.values())
+
+    def counters(self) -> dict[str, int]:
+        """Totals of the executor's metrics, over all its lives."""
+        metrics = None if self.executor is None else self.executor.metrics
+        return {name: self._counted[name] + getattr(metrics, name, 0) for name in COUNTERS}
+
+    # -- life cycle --
+
+    def run(self, global_stores: GlobalExecutor | None) -> None:
+        """The stores are restored and `positions` known: start the processors."""
+        context = self._context
+        for changelog in self.changelogs:
+            changelog.stop()
+        for name, offset in self.positions.items():
+            context.inputs.seek(name, offset)
+        self._seen, self._idle_since = {}, {}
+        self.executor = TaskExecutor(
+            context.plan,
+            *self.id,
+            self.stores,
+            context.settings.task,
+            self._clock.wall_ms(),
+            global_stores=global_stores,
+            metadata={name[0]: at.metadata for name, at in self.committed.items()},
+        )
+        self.state = TaskState.RUNNING
+
+    def suspend(self) -> None:
+        """Stop, and forget all that was not committed."""
+        self._counted = Counter(self.counters())
+        executor, self.executor = self.executor, None
+        self.state = TaskState.SUSPENDED
+        self._has_output = False
+        for name in self.inputs:
+            self._context.inputs.drop(name)
+        for changelog in self.changelogs:
+            changelog.stop()
+        if executor is not None:
+            executor.close()
+        for store in self.stores.values():
+            store.rollback()
+
+    def close(self) -> None:
+        """Suspend, and release the stores."""
+        self.suspend()
+        for store in self.stores.values():
+            store.close()
+
+    # -- processing --
+
+    def _feed(self, executor: TaskExecutor) -> list[str]:
+        """Refill the executor's empty queues. Returns the topics that it has to wait for, so that
+        it takes records in the order of their timestamps (KIP-695)."""
+        reader, idle_ms = self._context.inputs, self._context.settings.streams.max_task_idle_ms
+        now = self._clock.monotonic_ms()
+        wait_for = []
+        for name in self.inputs:
+            topic = name[0]
+            if not executor.buffered(topic):
+                for batch in reader.take(name):
+                    executor.add(batch)
+            if len(self.inputs) == 1 or idle_ms < 0:
+                continue
+            if executor.buffered(topic):
+                self._idle_since.pop(topic, None)
+            more = reader.has_queued(name) or reader.lag(name) != 0
+            if more or now - self._idle_since.setdefault(topic, now) < idle_ms:
+                wait_for.append(topic)
+        return wait_for
+
+    async def process(self) -> bool:
+        """Process for a moment, and send the output. Returns whether more can be done at once."""
+        executor = self.executor
+        assert executor is not None
+        wait_for = self._feed(executor)
+        began = self._clock.monotonic_ms()
+        count = executor.process(self._clock.wall_ms(), wait_for, self._limit)
+        blocking_ms = self._clock.monotonic_ms() - began
+        concurrency = await self._settle(executor)
+        if count:
+            self._pace(count, blocking_ms, self._clock.monotonic_ms() - began, concurrency)
+        reader = self._context.inputs
+        caught_up = all(reader.lag(name) == 0 for name in self.inputs)
+        executor.punctuate(self._clock.wall_ms(), caught_up)
+        await self._settle(executor)
+        await self._send(executor)
+        self._advance(executor)
+        return bool(count or concurrency) or any(
+            reader.has_queued(name) and not executor.buffered(name[0]) for name in self.inputs
+        )
+
+    def _pace(self, count: int, blocking_ms: int, total_ms: int, concurrency: int) -> None:
+        """Size the next slice by how long this one took."""
+        if blocking_ms > 2 * SLICE_MS:
+            self._limit = max(count * SLICE_MS // blocking_ms, 1)
+        elif total_ms > ASYNC_SLICE_MS and concurrency < count:
+            self._limit = max(count * ASYNC_SLICE_MS // total_ms, concurrency, 1)
+        elif count >= self._limit and blocking_ms < SLICE_MS:
+            self._limit = min(self._limit * (4 if blocking_ms < 10 else 2), MAX_RECORDS)
+
+    async def _settle(self, executor: TaskExecutor) -> int:
+        """Run the async steps that the executor waits for. Returns how many ran at once."""
+        concurrency = 0
+        limit = self._context.settings.main.consumer.max_poll_interval_ms
+        while (calls := executor.awaiting()) is not None:
+            workers = calls.workers()
+            concurrency = max(concurrency, len(workers))
+            try:
+                async with within(self._clock, limit):
+                    await asyncio.gather(*workers)
+            except TimeoutError:
+                raise StreamsError(
+                    f"An async step of task {self.id} did not return within max.poll.interval.ms "
+                    f"({limit}). Give the calls in it a timeout."
+                ) from None
+            executor.resume()
+        return concurrency
+
+    def _advance(self, executor: TaskExecutor) -> None:
+        processed = dict(executor.positions())
+        for name in self.inputs:
+            if not executor.buffered(name[0]):
+                self.positions[name] = self._context.inputs.position(name)
+            elif processed.get(name[0]) != self._seen.get(name[0]):
+                self.positions[name] = processed[name[0]]
+        self._seen = processed
+
+    def check_stores(self) -> None:
+        """Raise the `StorageError` that a store has had, whatever an error handler made of it."""
+        for store in self.stores.values():
+            if store.failure is not None:
+                raise StorageError(str(store.failure))
+
+    async def _send(self, executor: TaskExecutor) -> None:
+        self.check_stores()
+        while outputs := executor.take_output():  # a refused record may make a dead letter
+            self._has_output = True
+            for output in outputs:
+                await self._context.collector.send(output, executor.production_failed)
+
+    async def send_last_output(self, *, only: str | None) -> None:
+        """After a record has failed: send what came before it, or `only` the dead letters."""
+        assert self.executor is not None
+        for output in self.executor.take_output():
+            if output.store is None and only in (None, output.topic):
+                with suppress(StreamsError):
+                    await self._context.collector.send(output, lambda *_: None)
+
+    # -- commits --
+
+    @property
+    def has_input(self) -> bool:
+        """Whether fetched records are waiting."""
+        executor, reader = self.executor, self._context.inputs
+        return executor is not None and any(
+            executor.buffered(name[0]) or reader.has_queued(name) for name in self.inputs
+        )
+
+    async def prepare_commit(self) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Flush the caches and send the output. Returns the offsets to commit.
+
+        A task with output always has some, since it is the offset commit that fences a zombie.
+        """
+        executor = self.executor
+        assert executor is not None
+        executor.flush(self._clock.wall_ms())
+        await self._settle(executor)
+        await self._send(executor)
+        if not self._has_output and all(
+            name in self.committed and self.committed[name].offset == position
+            for name, position in self.positions.items()
+        ):
+            return {}
+        metadata = executor.commit_metadata()
+        return {name: OffsetAndMetadata(at, metadata) for name, at in self.positions.items()}
+
+    def commit_stores(self) -> None:
+        """The changelog records are durable (and committed): write the stores to disk."""
+        now, partition = self._clock.wall_ms(), self.id.partition
+        self._has_output = False
+        for log in self.changelogs:
+            offset = self._context.collector.acknowledged.pop((log.topic, partition), None)
+            old = now - log.store.checkpoint.written_ms > CHECKPOINT_MAX_AGE_MS
+            if offset is not None or log.store.uncommitted_bytes or old:
+                log.commit(partition, offset, now)
+        for store in self.stores.values():
+            if store.uncommitted_bytes:
+                store.commit(Checkpoint("", {}, now))

@@ -1,0 +1,465 @@
+"""The processing loop of one process: what Java calls a stream thread. It runs on any `Ports`.
+
+One coroutine applies assignments, restores, processes and commits, so none of these overlap. There
+is one way to recover from anything: drop what was not committed, start a new producer, and go on
+from the committed offsets after replaying the tails of the changelogs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from barnabas.client.admin.api import Admin
+from barnabas.client.admin.errors import AdminError
+from barnabas.client.cluster import Cluster
+from barnabas.client.consumer.coordinator import Coordinator
+from barnabas.client.errors import ClientError
+from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.membership.events import CommitAnswered
+from barnabas.client.offsets import OffsetAndMetadata
+from barnabas.client.timeout import within
+from barnabas.ports import Ports
+from barnabas.streams.assignor import MemberState, TaskId
+from barnabas.streams.collector import RecordCollector
+from barnabas.streams.config import Settings
+from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
+from barnabas.streams.global_state import GlobalState
+from barnabas.streams.protocol import Assignment, Subscription, Topics
+from barnabas.streams.reader import PartitionReader
+from barnabas.streams.rebalance import Rebalancer
+from barnabas.streams.restore import RestoreProgress
+from barnabas.streams.state.directory import StateDirectory
+from barnabas.streams.task import SLICE_MS, Task, TaskContext, TaskState
+from barnabas.streams.task_manager import TaskManager
+from barnabas.streams.topics import TopicManager, topology_hash
+from barnabas.topology.errors import RecordError, StreamsError
+from barnabas.topology.plan import Plan
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+TICK_MS: Final = 100
+"""The longest sleep of the loop, and so the precision of wall-clock punctuation."""
+WATCH_MS: Final = 30_000
+LAST_OUTPUT_MS: Final = 10_000
+_BETWEEN_GENERATIONS: Final = frozenset(
+    {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID}
+)
+_log = logging.getLogger("barnabas.streams")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerOptions:
+    """What sets a process apart, beside its state directory."""
+
+    instance: str
+    """The same for all processes of one `KafkaStreams`."""
+    index: int = 0
+    endpoint: str | None = None
+    on_restore: Callable[[RestoreProgress], object] | None = None
+    on_turn: Callable[[], None] | None = None
+
+
+class Worker:
+    """Call `start`, then `run`, and `close` in any case."""
+
+    def __init__(
+        self,
+        ports: Ports,
+        plan: Plan,
+        settings: Settings,
+        directory: StateDirectory,
+        options: WorkerOptions,
+    ) -> None:
+        self.settings, self.plan, self.options = settings, plan, options
+        self.process_id = directory.process_id
+        self._config = settings.streams
+        self._ports, self._clock = ports, ports.clock
+        self._news = asyncio.Event()
+        wake = self._news.set
+        self._cluster = Cluster(ports, settings.addresses, settings.admin)
+        self._admin = Admin.over(self._cluster)
+        self._coordinator = Coordinator(self._cluster, plan.application_id)
+        self._topic_manager = TopicManager(self._cluster, self._admin, plan, settings)
+        self.collector = RecordCollector(
+            ports, settings, self._admin, f"{plan.application_id}-{directory.process_id}"
+        )
+        self._readers = [
+            PartitionReader(ports, settings.addresses, each, wake)
+            for each in (settings.main, settings.restore, settings.restore)
+        ]
+        inputs, changelogs, global_topics = self._readers
+        self.context = TaskContext(
+            plan, settings, ports.clock, directory, inputs, changelogs, self.collector
+        )
+        self.global_state = GlobalState(self.context, self._cluster, global_topics)
+        self.tasks = TaskManager(
+            self.context, self._cluster, self._coordinator, self.global_state, wake
+        )
+        self.tasks.on_restore = options.on_restore
+        self.rebalancer: Rebalancer | None = None
+        self.paused = self.stopping = False
+        self.running = False
+        """Whether no rebalance is under way and all active tasks are restored."""
+        self.commits = self.commit_ms = self.rollbacks = 0
+        self._background: list[asyncio.Task[None]] = []
+        self._turns: deque[Task] = deque()
+        self._warming: set[TaskId] = set()
+        self._dirty = False
+        self._failing: tuple[int, int] | None = None
+        """When the failures without a commit between them began, and when the last one was."""
+        self._committed_ms = self._assigned_ms = self._clock.monotonic_ms()
+        self._first_commit = True
+
+    # -- life cycle --
+
+    async def start(self) -> None:
+        """Check the topics, open the state, and join the group. Raises `StreamsError`."""
+        try:
+            await self._cluster.any_connection()
+            topics = await self._topic_manager.check()
+            self.context.directory.check_shapes(self._store_shapes(topics))
+            await self.collector.open()
+            await self.global_state.start(topics)
+        except (ClientError, KafkaError, AdminError) as error:
+            raise StreamsError(f"Cannot start: {error}") from error
+        await self.tasks.open_existing()
+        identity = Subscription(
+            self._ports.random.bytes(8).hex(),
+            topology_hash(self.plan),
+            self.options.endpoint,
+            MemberState(self.options.instance),
+        )
+        self.rebalancer = Rebalancer(
+            self._config, identity, self.tasks, self._topic_manager, topics, self._news.set
+        )
+        # A static member that is restarted after a crash need not wait for its old session to end.
+        group = self.settings.main.consumer.membership(self.plan.application_id)
+        given = group.group_instance_id
+        instance_id = f"{given}-{self.options.index + 1}" if given else self.process_id
+        self.rebalancer.join(self._cluster, replace(group, group_instance_id=instance_id))
+        self._spawn(self._watch_topics(self.rebalancer))
+        self._spawn(self._purge())
+
+    def _store_shapes(self, topics: Topics) -> dict[str, tuple[str, str]]:
+        return {
+            name: (spec.fingerprint, topics.ids[log.name] if log else "")
+            for sub in self.plan.subtopologies.values()
+            for name, spec in sub.stores.items()
+            for log in [sub.changelogs.get(name)]
+        }
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        def ended(task: asyncio.Task[None]) -> None:
+            error = None if task.cancelled() else task.exception()
+            if isinstance(error, Exception) and self.rebalancer is not None:
+                self.rebalancer.ended(error)
+
+        self._background.append(asyncio.ensure_future(work))
+        self._background[-1].add_done_callback(ended)
+
+    def stop(self) -> None:
+        """Make `run` commit and return."""
+        self.stopping = True
+        self._news.set()
+
+    async def run(self) -> None:
+        """Process until `stop`. Raises `StreamsError`."""
+        rebalancer = self.rebalancer
+        assert rebalancer is not None
+        while True:
+            try:
+                if self.stopping and await self._finish(rebalancer):
+                    return
+                await self._turn(rebalancer)
+            except RecordError as error:
+                stores = [s for task in self.tasks.tasks.values() for s in task.stores.values()]
+                if not any(store.failure for store in stores):
+                    await self._send_last_output(error)
+                    raise
+                await self._failed(RollbackNeeded(str(error)))
+            except (StreamsError, ClientError, KafkaError, AdminError) as error:
+                await self._failed(error)
+
+    async def _finish(self, rebalancer: Rebalancer) -> bool:
+        """Commit for the last time. False if that has to wait for the end of a rebalance."""
+        if self._dirty or rebalancer.evicted or not self.tasks.in_state(TaskState.RUNNING):
+            return True
+        return rebalancer.stable and await self._commit(rebalancer)
+
+    async def close(self) -> None:
+        """Abort what is open, release the stores, leave the group, and disconnect."""
+        async with AsyncExitStack() as steps:  # run from the last to the first
+            steps.push_async_callback(self._cluster.close)
+            steps.callback(self._coordinator.forget)
+            for reader in self._readers:
+                steps.push_async_callback(reader.close)
+            if self.rebalancer is not None:
+                stay = self.settings.main.consumer.group_instance_id is not None
+                steps.push_async_callback(self.rebalancer.member.close)
+                steps.push_async_callback(self.rebalancer.member.leave, stay=stay)
+            steps.callback(self.global_state.close)
+            steps.callback(self.tasks.close)
+            steps.push_async_callback(self.collector.close)
+            for task in self._background:
+                task.cancel()
+
+    # -- the loop --
+
+    async def _turn(self, rebalancer: Rebalancer) -> None:
+        self._news.clear()
+        if rebalancer.error is not None:
+            raise _fatal(rebalancer.error)
+        if rebalancer.evicted:
+            self._dirty |= bool(self.tasks.in_state(TaskState.RUNNING))
+            self.tasks.roll_back(lost=True)
+            rebalancer.applied()
+        if self._dirty:
+            await self._recover(rebalancer)
+        if rebalancer.pending is not None:
+            await self._apply(rebalancer, rebalancer.pending)
+        self.collector.check()
+        busy = await self.global_state.update()
+        busy |= await self.tasks.restore()
+        if rebalancer.stable and not self.stopping:
+            if not self.paused:
+                busy |= await self._process()
+            if rebalancer.stable and self._commit_due():
+                await self._commit(rebalancer)
+        self._probe(rebalancer)
+        self._note_state(rebalancer)
+        if busy:
+            await self._clock.sleep(0)
+            return
+        timer = self._clock.call_later(self._sleep_ms(), self._news.set)
+        try:
+            await self._news.wait()
+        finally:
+            timer.cancel()
+
+    def _note_state(self, rebalancer: Rebalancer) -> None:
+        waiting = any(t.state is not TaskState.RUNNING for t in self.tasks.assigned(active=True))
+        settled = self.global_state.loaded and not (waiting or rebalancer.rebalancing)
+        self.running = settled
+        if self.options.on_turn is not None:
+            self.options.on_turn()
+
+    def _sleep_ms(self) -> int:
+        due = self._committed_ms + self._config.commit_interval(behind=False)
+        left = due - self._clock.monotonic_ms()
+        return left if 0 < left < TICK_MS else TICK_MS
+
+    async def _process(self) -> bool:
+        """Give tasks their turn, in a circle, for about one slice."""
+        self.context.inputs.poll()
+        await self.tasks.reset_lost_inputs()
+        resumed = bool(self._turns)
+        if not resumed:
+            self._turns.extend(self.tasks.in_state(TaskState.RUNNING))
+        deadline = self._clock.monotonic_ms() + SLICE_MS
+        busy = resumed
+        while self._turns and self._clock.monotonic_ms() <= deadline:
+            task = self._turns.popleft()
+            if task.state is TaskState.RUNNING:
+                busy |= await task.process()
+        self.context.inputs.poll()
+        return busy or bool(self._turns)
+
+    async def _apply(self, rebalancer: Rebalancer, assignment: Assignment) -> None:
+        topics, wanted = assignment.topics, assignment.tasks
+        if topics is not None:
+            if self.tasks.stops_running_tasks(topics, wanted) and not await self._commit(
+                rebalancer
+            ):
+                raise RollbackNeeded("the group refused the last commit of tasks that move")
+            await self.tasks.assign(topics, wanted)
+            before = rebalancer.assignment.tasks
+            if (before.active, before.standby) != (wanted.active, wanted.standby):
+                names = (
+                    ", ".join(map(str, sorted(s))) or "none"
+                    for s in (wanted.active, wanted.standby)
+                )
+                _log.info("Active tasks: %s. Standby tasks: %s.", *names)
+            rebalancer.assignment, rebalancer.topics = assignment, topics
+            self._warming = set(wanted.warmup)
+            self._assigned_ms = self._clock.monotonic_ms()
+        rebalancer.applied()
+        if topics is not None and not self.global_state.fits(topics):
+            raise RollbackNeeded("a global topic has new partitions")
+
+    def _probe(self, rebalancer: Rebalancer) -> None:
+        """Ask for the tasks that were warming up here, as soon as one is ready."""
+        if not self._warming or rebalancer.rebalancing:
+            return
+        waited = self._clock.monotonic_ms() - self._assigned_ms
+        overdue = waited >= self._config.probing_rebalance_interval_ms
+        if overdue or self._warming & self.tasks.caught_up():
+            self._warming = set()
+            rebalancer.member.rejoin("a warm-up task has caught up")
+
+    # -- commits --
+
+    def _commit_due(self) -> bool:
+        running = self.tasks.in_state(TaskState.RUNNING)
+        # The first results should not wait for a long interval.
+        interval = self._config.commit_interval(behind=any(task.has_input for task in running))
+        if self._first_commit and any(task.counters()["processed"] for task in running):
+            self._first_commit = False
+            return self._config.commit_interval_ms is None
+        return (
+            self._clock.monotonic_ms() - self._committed_ms >= interval
+            or any(task.executor and task.executor.commit_requested for task in running)
+            or sum(task.uncommitted_bytes for task in running)
+            >= self._config.statestore_uncommitted_max_bytes
+        )
+
+    async def _commit(self, rebalancer: Rebalancer, *, skip: str | None = None) -> bool:
+        """Commit all running tasks. False if the offsets have to wait for the next commit."""
+        began, group = self._clock.monotonic_ms(), rebalancer.group
+        if group.generation_id < 0:  # a commit without a generation would not be fenced
+            return False
+        running = [t for t in self.tasks.in_state(TaskState.RUNNING) if str(t.id) != skip]
+        by_task = [(task, await task.prepare_commit()) for task in running]
+        offsets = {name: at for _, each in by_task for name, at in each.items()}
+        await self.collector.flush()
+        done = True
+        if self._config.exactly_once:
+            await self.collector.commit_transaction(offsets, group)
+        for task in running:
+            task.commit_stores()
+        if offsets and not self._config.exactly_once:
+            done = await self._commit_offsets(rebalancer, offsets)
+        self._committed_ms = self._clock.monotonic_ms()
+        if offsets and done:
+            for task, each in by_task:
+                task.committed.update(each)
+            self.commits += 1
+            self.commit_ms += self._committed_ms - began
+            self._failing = None
+        return done
+
+    async def _commit_offsets(
+        self, rebalancer: Rebalancer, offsets: Mapping[TopicPartition, OffsetAndMetadata]
+    ) -> bool:
+        group = rebalancer.group
+
+        async def attempt() -> bool:
+            member = group.member_id, group.generation_id
+            codes = await self._coordinator.commit(offsets, member, group.group_instance_id)
+            for (topic, partition), code in codes.items():
+                if code in _BETWEEN_GENERATIONS:
+                    self._refused(code)
+                    return False
+                if code in (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE):
+                    self._coordinator.forget()
+                if code != ErrorCode.NONE:
+                    raise KafkaError(code, f"the offset of {topic}-{partition}")
+            return True
+
+        return await self._cluster.retrying(attempt)
+
+    def _refused(self, code: ErrorCode) -> None:
+        """Do not wait for the next heartbeat to learn that the group has gone on without us."""
+        rebalancer = self.rebalancer
+        if rebalancer is not None and code == ErrorCode.UNKNOWN_MEMBER_ID:
+            rebalancer.member.feed(CommitAnswered(code, rebalancer.group.generation_id))
+
+    # -- failures --
+
+    async def _failed(self, error: Exception) -> None:
+        """Prepare a rollback, or raise."""
+        if not is_recoverable(error):
+            raise _fatal(error)
+        now, limit = self._clock.monotonic_ms(), self._config.task_timeout_ms
+        fresh = self._failing is None or now - self._failing[1] > limit
+        since = now if self._failing is None or fresh else self._failing[0]
+        self._failing = since, now
+        if now - since > limit:
+            raise StreamsError(
+                f"Nothing could be committed for task.timeout.ms ({limit}). Last error: {error}"
+            ) from error
+        _log.warning("Going back to the last commit: %s", error)
+        if isinstance(cause := root_cause(error), KafkaError):
+            self._refused(cause.code)
+        self._dirty = True
+        self.tasks.roll_back(lost=False)
+        if not fresh:
+            await self._clock.sleep(self._cluster.pause_ms(3))
+
+    async def _recover(self, rebalancer: Rebalancer) -> None:
+        self.rollbacks += 1
+        await self.collector.close()
+        await self.collector.open()
+        if self.plan.global_subtopologies:
+            await self.global_state.start(await self._topic_manager.current())
+        self._dirty = False
+
+    async def _send_last_output(self, error: RecordError) -> None:
+        """A record stops the application. Write its dead letter, and without transactions the
+        results before it, and commit the other tasks."""
+        failed = next(
+            (t for t in self.tasks.tasks.values() if str(t.id) == error.context.task_id), None
+        )
+        dead_letters = self.settings.task.errors_dead_letter_queue_topic_name
+        assert self.rebalancer is not None
+        if failed is None or failed.executor is None:
+            return
+        with suppress(StreamsError, ClientError, KafkaError, TimeoutError):
+            async with within(self._clock, LAST_OUTPUT_MS):
+                if not self._config.exactly_once:
+                    await failed.send_last_output(only=None)
+                    await self._commit(self.rebalancer, skip=str(failed.id))
+                elif dead_letters is not None:
+                    await self.collector.close()
+                    await self.collector.open()
+                    await failed.send_last_output(only=dead_letters)
+                    await self.collector.commit_transaction({}, self.rebalancer.group)
+
+    # -- in the background --
+
+    async def _watch_topics(self, rebalancer: Rebalancer) -> None:
+        """Begin a rebalance when topics or partitions have come or gone."""
+        interval = max(min(WATCH_MS, self.settings.admin.metadata_max_age_ms), TICK_MS)
+        while True:
+            await self._clock.sleep(interval)
+            if rebalancer.rebalancing:
+                continue
+            self.tasks.remove_old_state()
+            try:
+                changed = await self._topic_manager.current() != rebalancer.topics
+            except (ClientError, KafkaError):
+                continue
+            except StreamsError:
+                changed = True  # the leader looks again, and tells every member
+            if changed:
+                rebalancer.member.rejoin("the application's topics have changed")
+
+    async def _purge(self) -> None:
+        """Delete the records of repartition topics that are processed."""
+        purged: dict[TopicPartition, int] = {}
+        while self.plan.repartition_topics:
+            await self._clock.sleep(max(self._config.repartition_purge_interval_ms, TICK_MS))
+            offsets = {
+                name: at.offset
+                for task in self.tasks.in_state(TaskState.RUNNING)
+                for name, at in task.committed.items()
+                if name[0] in self.plan.repartition_topics and at.offset != purged.get(name, 0)
+            }
+            try:
+                if offsets:
+                    await self._admin.delete_records(offsets)
+                purged |= offsets
+            except (AdminError, ClientError, KafkaError) as error:
+                _log.warning("Cannot purge repartition topics: %s", error)
+
+
+def _fatal(error: Exception) -> StreamsError:
+    if isinstance(error, StreamsError) and not is_recoverable(error):
+        return error
+    fatal = StreamsError(f"The application cannot go on: {error}")
+    fatal.__cause__ = error
+    return fatal
