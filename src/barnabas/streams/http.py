@@ -197,7 +197,7 @@ class _Handler(BaseHTTPRequestHandler):
             return None
         return Reply(403, {"error": "Use localhost, or name this host in application.server."})
 
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
+    def log_message(self, format: str, *args: Any) -> None:
         _log.debug("HTTP: %r", format % args)
 
 

@@ -97,9 +97,9 @@ def answer(worker: Worker, query: Query) -> Answer:
         elif task.active and not query.keyed:
             raise StoreNotAvailable(f"Task {task.id} is restoring {query.store!r}. Try again.")
     rebalancer = worker.rebalancer
-    if rebalancer is None or rebalancer.group.generation_id < 0:
-        if not (query.stale and results):
-            raise StoreNotAvailable("The instance is joining its group. Try again.")
+    joining = rebalancer is None or rebalancer.group.generation_id < 0
+    if joining and not (query.stale and results):
+        raise StoreNotAvailable("The instance is joining its group. Try again.")
     if rebalancer is None or not query.keyed:
         return Answer(results, frozenset(current))
     count = max(rebalancer.topics.layout.tasks[sub.id], 1)

@@ -219,7 +219,7 @@ class Worker:
             self.tasks.roll_back(lost=True)
             rebalancer.applied()
         if self._dirty:
-            await self._recover(rebalancer)
+            await self._recover()
         if rebalancer.pending is not None:
             await self._apply(rebalancer, rebalancer.pending)
         self.collector.check()
@@ -390,7 +390,7 @@ class Worker:
         if not fresh:
             await self._clock.sleep(self._cluster.pause_ms(3))
 
-    async def _recover(self, rebalancer: Rebalancer) -> None:
+    async def _recover(self) -> None:
         self.rollbacks += 1
         await self.collector.close()
         await self.collector.open()
