@@ -30,7 +30,7 @@ def topology():
     names = builder.global_table("names", key=Long(), value=String(), store="names")
     sums = amounts.group_by_key().reduce(lambda a, b: a + b, store="sums", caching=False)
     sums.to_stream().to("sums")
-    named = amounts.join(names, lambda _amount, name: name, key_selector=lambda _, n: n % 3)
+    named = amounts.join(names, lambda _amount, name: name, on=lambda _, n: n % 3)
     (
         named.group_by(lambda _, name: name, key=String(), value=String())
         .windowed_by(TimeWindows(timedelta(milliseconds=WINDOW_MS), grace=timedelta(days=1)))
