@@ -228,7 +228,7 @@ class StreamWorld:
 
     async def _quiet(self):
         live = [each for each in self.instances if each.life is not None]
-        if not all(each.running for each in live):
+        if not live or not all(each.running for each in live):
             return False
         topics = live[0].worker.rebalancer.topics
         ends = {}
@@ -269,8 +269,11 @@ class StreamWorld:
                 for log in task.changelogs:
                     if log.topic not in logs:
                         logs[log.topic] = await self.read(log.topic)
+                    records = logs[log.topic][task.id.partition]
+                    if records and not task.active:
+                        await self.until(partial(_has, log, records[-1]), "a standby catches up")
                     spec = task.subtopology.stores[log.name]
-                    replayed = _replay(spec, log.topic, logs[log.topic][task.id.partition])
+                    replayed = _replay(spec, log.topic, records)
                     content = [
                         list(spec.open_read_only(each, instance.settings.task, log.topic).all())
                         for each in (log.store, replayed)
@@ -278,6 +281,10 @@ class StreamWorld:
                     assert content[0] == content[1], f"{log.name} of {task.id} on {instance.name}"
                     checked += 1
         assert checked
+
+
+def _has(log, record):
+    return sum(log.store.checkpoint.offsets.values()) > record.offset
 
 
 def _replay(spec, topic, records):

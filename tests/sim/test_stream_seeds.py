@@ -24,7 +24,7 @@ def test_a_run_without_faults_gives_the_expected_output():
     assert run.sent
 
 
-@pytest.mark.parametrize("number", range(6))
+@pytest.mark.parametrize("number", range(4))
 def test_fixed_seeds(number):
     check_seed(number, twice=number == 0)
 

@@ -15,6 +15,7 @@ from typing import Final, Self
 
 from barnabas.host.background import LoopThread
 from barnabas.host.disk import HostDisk
+from barnabas.host.random_ import HostRandom
 from barnabas.streams.config import streams_settings
 from barnabas.streams.errors import StoreNotAvailable
 from barnabas.streams.instance import Application, Instance, persistent_by_default
@@ -72,7 +73,11 @@ class KafkaStreams:
             streams.application_id, streams.windowstore_changelog_additional_retention_ms
         )
         return Application(
-            plan, replace(settings, streams=streams), os.urandom(8).hex(), False, *self._listeners
+            plan,
+            replace(settings, streams=streams),
+            HostRandom().bytes(8).hex(),
+            False,
+            *self._listeners,
         )
 
     def configure(self, config: Mapping[str, object]) -> None:

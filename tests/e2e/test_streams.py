@@ -1,0 +1,248 @@
+"""`KafkaStreams` and `barnabas streams` in real processes, with RocksDB."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import ProxyHandler, Request, build_opener
+
+import pytest
+
+from barnabas.cli.exits import Exit
+from barnabas.serialization import Json, Long, String
+from barnabas.streams import (
+    KafkaStreams,
+    RecordError,
+    State,
+    StoreNotAvailable,
+    StreamsBuilder,
+    StreamsError,
+    TopologyError,
+    UnknownStore,
+)
+from barnabas.sync import Consumer, Producer
+from tests.e2e.node import Shell
+
+MANUAL = (Path(__file__).parents[2] / "docs/streams.md").read_text()
+PROGRAM, QUERIES = re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL)
+KEYS = [f"k/{n}" for n in range(8)]
+
+
+def until(holds, seconds=90):
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        with suppress(StoreNotAvailable):
+            if found := holds():
+                return found
+        time.sleep(0.05)
+    pytest.fail("waited in vain")
+
+
+def send(node, topic, rows, **options):
+    with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
+        for key, value in rows:
+            producer.send(topic, json.dumps(value).encode(), key=key.encode(), **options)
+
+
+def read(node, topic, partitions, enough):
+    """The last value of each key, once that is `enough`."""
+    found = {}
+    with Consumer(
+        bootstrap_servers=node.bootstrap_servers,
+        isolation_level="read_committed",
+        auto_offset_reset="earliest",
+    ) as consumer:
+        consumer.assign([(topic, n) for n in range(partitions)])
+
+        def more():
+            found.update((event.key, event.value) for event in consumer.poll(timeout_ms=100))
+            return enough(found)
+
+        until(more)
+    return found
+
+
+def get(url, **headers):
+    try:
+        with build_opener(ProxyHandler({})).open(
+            Request(url, headers=headers), timeout=60
+        ) as answer:
+            return answer.status, answer.read().decode(), answer.url
+    except HTTPError as error:
+        with error:
+            return error.code, error.read().decode(), error.url
+
+
+@pytest.fixture
+def app(node, request, tmp_path):
+    """Makes instances of an application that sums the values of a topic of the test's own."""
+    name = re.sub(r"\W", "_", request.node.name)[-60:]
+    node.create_topic(name, 2)
+
+    def make(step=lambda value: value, **options):
+        builder = StreamsBuilder()
+        values = builder.stream(name, key=String(), value=Json()).map_values(step)
+        values.group_by_key(value=Long()).reduce(lambda a, b: a + b, store="sums")
+        settings = {"bootstrap.servers": node.bootstrap_servers, "heartbeat.interval.ms": 200}
+        return KafkaStreams(
+            builder.build(), settings, application_id=name, state_dir=tmp_path, **options
+        )
+
+    make.topic = name
+    return make
+
+
+def test_the_manuals_program_runs_stops_is_queried_and_starts_over(node, tmp_path, monkeypatch):
+    source = PROGRAM.replace("localhost:9092", node.bootstrap_servers)
+    for name in ("orders", "paid", "orders-per-minute"):
+        source = re.sub(rf'(stream|to)\("{name}"', rf'\1("shop.{name}"', source)
+        node.create_topic(f"shop.{name}", 2)
+    (tmp_path / "shop.py").write_text(source)
+    minute = int(time.time()) // 60 * 60_000
+    orders = [{"status": s, "amount": 10, "country": "DE"} for s in ("paid", "open", "paid")]
+    send(node, "shop.orders", zip("abc", orders, strict=True), timestamp_ms=minute)
+    counted = {b"DE@%d" % minute: (2).to_bytes(8, "big")}
+    sh = Shell(node.bootstrap_servers)
+    with subprocess.Popen([sys.executable, "shop.py"], cwd=tmp_path) as process:
+        try:
+            read(node, "shop.orders-per-minute", 2, counted.__eq__)
+            paid = read(node, "shop.paid", 2, lambda found: len(found) == 2)
+            assert json.loads(paid[b"c"]) == {**orders[2], "net": 8.0}
+            assert "Stop all instances" in sh.fail("streams", "reset", "shop", "--execute")[1]
+            process.send_signal(signal.SIGTERM)
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
+    assert b"per-minute" in sh("streams", "describe", str(tmp_path / "shop.py"), "--mermaid")
+
+    plan = sh.json("streams", "reset", "shop", "--execute")
+    assert plan["topics"] == ["shop-per-minute-changelog", "shop-per-minute-repartition"]
+    assert [change["new_offset"] for change in plan["offsets"]] == [0, 0]
+    monkeypatch.chdir(tmp_path)
+    names = {}
+    exec(
+        source.replace("KafkaStreams(\n", "streams = KafkaStreams(\n").replace(".run()", ""), names
+    )
+    with names["streams"] as streams:
+        until(lambda: sum(t.counters["processed"] for t in streams.status()[0].tasks) == 5)
+        exec(QUERIES, names)
+    assert (names["count"], len(names["everything_here"]), names["where"].local) == (2, 1, True)
+
+
+def test_the_http_endpoint_finds_the_instance_that_owns_a_key(node, app):
+    send(node, app.topic, [(key, 21) for key in KEYS * 2])
+    with app(http_listener=0) as first, app(http_listener=0, num_standby_replicas=0) as second:
+        both = first, second
+        until(lambda: all([t.state for t in s.status()[0].tasks] == ["running"] for s in both))
+        until(lambda: [v for s in both for _, v in s.store("sums").all()] == [42] * len(KEYS))
+        until(lambda: first.state is second.state is State.RUNNING)
+        here, there = (each.status()[0].endpoint for each in both)
+        assert here.startswith("http://127.0.0.1:")
+        for key in KEYS:
+            status, body, url = get(f"{here}/stores/sums/{key.replace('/', '%2F')}")
+            assert (status, json.loads(body)["value"]) == (200, 42)
+            assert url.startswith(first.query_metadata_for_key("sums", key).endpoint)
+        far = second.store("sums").all()[0][0]
+        with pytest.raises(StoreNotAvailable) as elsewhere:
+            first.store("sums").get(far)
+        assert elsewhere.value.owner == there
+        with pytest.raises(UnknownStore, match="The topology has: sums"):
+            first.store("sum")
+        paths = ("stores/sums/none", "stores/none/k", "stores/sums?limit=x", "health", "nothing")
+        assert [get(f"{here}/{path}")[0] for path in paths] == [404, 404, 400, 200, 404]
+        assert get(f"{here}/stores", Host="example.test")[0] == 403
+        metrics = get(f"{here}/metrics")[1]
+        assert re.search(
+            r'task_metrics_process_total\{thread_id="\w+",task_id="0_."\} \d+', metrics
+        )
+    assert first.state is State.NOT_RUNNING
+
+
+def test_async_with_runs_steps_on_the_callers_loop_and_raises_what_stops_it(node, app):
+    async def main():
+        loop, states = asyncio.get_running_loop(), []
+
+        async def step(value):
+            assert asyncio.get_running_loop() is loop
+            return 10 // value
+
+        async def run():
+            async with app(step, state_listener=states.append) as streams:
+                while streams.state is not State.RUNNING or streams.store("sums").get("a") != 5:
+                    await asyncio.sleep(0.02)
+                await asyncio.to_thread(send, node, app.topic, [("a", 0)])
+                await streams.wait_async()
+
+        with pytest.raises(RecordError, match="offset 1") as stopped:
+            await run()
+        assert isinstance(stopped.value.__cause__, ZeroDivisionError)
+        assert states == [State.REBALANCING, State.RUNNING, State.ERROR]
+
+    send(node, app.topic, [("a", 2)])
+    asyncio.run(asyncio.wait_for(main(), 90))
+
+
+WORKERS = """
+import os, sys, time
+from barnabas.serialization import Json, String
+from barnabas.streams import KafkaStreams, StoreNotAvailable, StreamsBuilder
+
+builder = StreamsBuilder()
+builder.table(sys.argv[1], key=String(), value=Json(), store="values")
+settings = {"bootstrap.servers": sys.argv[2], "heartbeat.interval.ms": 200}
+streams = KafkaStreams(builder.build(), settings, application_id=sys.argv[1], processes=2).start()
+while True:
+    try:
+        if [len(each.tasks) for each in streams.status()] == [1, 1]:
+            if [streams.store("values").get(f"k/{n}") for n in range(8)] == [1] * 8:
+                break
+    except StoreNotAvailable:
+        pass
+    time.sleep(0.05)
+import multiprocessing
+multiprocessing.active_children()[0].kill()
+streams.wait()
+"""
+
+
+def test_processes_share_the_tasks_answer_together_and_end_together(node, app, tmp_path):
+    send(node, app.topic, [(key, 1) for key in KEYS])
+    command = [sys.executable, "-c", WORKERS, app.topic, node.bootstrap_servers]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=110, check=False)
+    assert done.returncode == 1
+    assert b"was killed by signal 9" in done.stderr.splitlines()[-1]
+    assert sorted(os.listdir(tmp_path / "barnabas-streams" / app.topic)) == ["0", "1"]
+
+
+def test_start_raises_what_is_wrong(node, tmp_path, free_port):
+    builder = StreamsBuilder()
+    builder.stream("no-such-input").to("anywhere")
+    settings = {"application.id": "refused", "state.dir": tmp_path}
+    with pytest.raises(TopologyError, match="no-such-input"):
+        KafkaStreams(builder.build(), settings, bootstrap_servers=node.bootstrap_servers).start()
+    with pytest.raises(StreamsError, match=f"Cannot start: .*{free_port}"):
+        KafkaStreams(builder.build(), settings, bootstrap_servers=f"127.0.0.1:{free_port}").start()
+
+
+def test_the_command_shows_the_users_own_traceback(node, app, tmp_path):
+    program = tmp_path / "divide.py"
+    program.write_text(
+        "from barnabas.streams import StreamsBuilder\n"
+        "builder = StreamsBuilder()\n"
+        f"builder.stream({app.topic!r}).foreach(lambda key, value: 1 / int(value))\n"
+    )
+    send(node, app.topic, [("a", 0)], partition=1)
+    options = ("--application-id", app.topic, "--state-dir", str(tmp_path))
+    code, told = Shell(node.bootstrap_servers).fail("streams", "run", str(program), *options)
+    assert code == Exit.FAILED
+    assert 'divide.py", line 3' in told
+    assert "partition 1, offset 0" in told.splitlines()[-1]
