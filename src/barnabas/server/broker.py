@@ -156,6 +156,12 @@ class Broker:
         """The committed metadata."""
         return self.metadata.image
 
+    @property
+    def is_whole_cluster(self) -> bool:
+        """Whether this node is the only voter, and no other node has ever registered."""
+        cluster = self.image.cluster
+        return self.sole_voter and {*cluster.brokers, *cluster.controllers} <= {self.node_id}
+
     # -- tasks -----------------------------------------------------------------------------------
 
     def spawn(self, work: Coroutine[Any, Any, None], request: Request | None = None) -> None:

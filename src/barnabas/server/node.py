@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.config import support
 from barnabas.config.broker import BrokerConfig
-from barnabas.config.own import METRICS_LISTENER
+from barnabas.config.own import METRICS_LISTENER, SYNCED
 from barnabas.config.values import ConfigError
 from barnabas.log.checkpoints import TopicPartition
 from barnabas.log.cleaning.cleaner import LogCleaner
@@ -25,6 +25,7 @@ from barnabas.replication.kraft import make_kraft
 from barnabas.replication.metadata_log import MetadataLog
 from barnabas.security.authorizer import AllowAll, Authorizer
 from barnabas.server.broker import Broker
+from barnabas.server.controller import restart
 from barnabas.server.controller.config_schema import NodeConfigSchema
 from barnabas.server.controller.lifecycle import Lifecycle
 from barnabas.server.monitoring.health import Stage
@@ -45,7 +46,6 @@ from barnabas.server.storage.directories import (
     format_directory,
     new_id,
     open_directories,
-    previous_epoch,
 )
 from barnabas.server.storage.disk_space import DiskSpace
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -266,12 +266,15 @@ class Node:
         )
         await self._sort_out(placements)
         await listeners.open()
-        used = manager.live
+        used, logs, run = manager.live, self._opened.logs, self._ports.executor.run
+        synced_epoch = await run(lambda: restart.read_synced_epoch(logs))
         await lifecycle.register_broker(
             listeners.advertised(self._hostname, controller=False),
             _ids_of(used),
-            previous_epoch(self._opened.logs),
+            restart.claimed_epoch(self.config, broker.image, logs, manager.homes, synced_epoch),
         )
+        if self.config.ack_mode == SYNCED and not broker.is_whole_cluster:
+            await run(lambda: restart.write_synced_epoch(used, broker.broker_epoch))
         await placements.settle_doubles()
         await replica_manager.set_strays_aside()
         lifecycle.report_offline(_ids_of(d for d in used if d.offline is not None))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from barnabas.metadata.controller.decision import ControllerSettings
 from barnabas.metadata.controller.leadership import (
@@ -83,23 +83,53 @@ def enter_controlled_shutdown(
 
 
 def replace_incarnation(
-    image: MetadataImage, settings: ControllerSettings, broker_id: int, *, clean: bool
+    image: MetadataImage,
+    settings: ControllerSettings,
+    broker_id: int,
+    *,
+    clean: bool,
+    directories: Collection[bytes] = (),
 ) -> list[Message]:
     """A broker comes back as a new process.
 
     After an unclean shutdown it may have lost what it had acknowledged, so that with KIP-966 it
-    is neither in sync nor an eligible leader any more.
+    is neither in sync nor an eligible leader any more. `directories` are those that it has now.
     """
     if clean or not image.features.elr_enabled:
         return [*_leave_isrs(image, settings, broker_id)]
-    return [
-        *partition_updates(
-            image,
-            settings,
-            lambda p: broker_id in p.isr or broker_id in p.elr,
-            unclean_shutdown=broker_id,
-        )
-    ]
+    updates = partition_updates(
+        image,
+        settings,
+        lambda p: broker_id in p.isr or broker_id in p.elr,
+        unclean_shutdown=broker_id,
+    )
+    changes = {(record.topic_id, record.partition_id): record for record in updates}
+    lost = set(image.cluster.brokers[broker_id].directories).difference(directories)
+    if lost and directories:
+        _pass_over_emptied_leader(image, broker_id, lost, changes)
+    return [*changes.values()]
+
+
+def _pass_over_emptied_leader(
+    image: MetadataImage,
+    broker_id: int,
+    lost: Collection[bytes],
+    changes: dict[tuple[bytes, int], PartitionChangeRecord],
+) -> None:
+    """A last known leader whose disk is gone must not lead again: the others would truncate to its
+    empty log. They take its place in the last known ELR. If that is one replica, it leads; among
+    several an unclean election chooses."""
+    for topic in image.topics.by_id.values():
+        for index, partition in topic.partitions.items():
+            if partition.directory(broker_id) not in lost or len(partition.replicas) == 1:
+                continue
+            record = changes.get((topic.id, index))
+            after = partition if record is None else partition.merge(record)
+            if after.last_known_elr == (broker_id,):
+                record = changes.setdefault(
+                    (topic.id, index), PartitionChangeRecord(index, topic.id)
+                )
+                record.last_known_elr = [each for each in partition.replicas if each != broker_id]
 
 
 def unregister_broker(

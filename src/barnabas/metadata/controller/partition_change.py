@@ -118,8 +118,9 @@ class PartitionChange:
         if self._last_known_leader_can_lead():
             return self.partition.last_known_elr[0], True
         if self.election is Election.UNCLEAN:
-            for replica in self.replicas:
-                if self.acceptable(replica):
+            # Several last known replicas are those that did not lose their disk.
+            for replica in (*self.partition.last_known_elr, *self.replicas):
+                if replica in self.replicas and self.acceptable(replica):
                     return replica, True
         return NO_LEADER, False
 

@@ -78,7 +78,9 @@ def register_broker(
         if existing is not None:
             # Before version 3 a broker could not tell how its former process ended.
             clean = version >= 3 and existing.epoch == request.previous_broker_epoch
-            records += replace_incarnation(image, settings, request.broker_id, clean=clean)
+            records += replace_incarnation(
+                image, settings, request.broker_id, clean=clean, directories=request.log_dirs
+            )
     records.append(record)
     response = BrokerRegistrationResponse(broker_epoch=record.broker_epoch)
     # The registration comes last, so that an interrupted clean-up is done again with the next one.

@@ -11,6 +11,7 @@ from barnabas.metadata.features import (
     KRAFT_VERSION,
     METADATA_VERSION,
     MV_MINIMUM,
+    LevelRange,
     supported_features,
 )
 from barnabas.metadata.image.changes import MapDelta
@@ -76,7 +77,8 @@ class FeaturesDelta:
             if not allowed.min <= record.feature_level <= allowed.max:
                 raise MetadataError(
                     f"metadata.version {record.feature_level} is outside of what this node "
-                    f"supports ({allowed.min} to {allowed.max})"
+                    f"supports ({allowed.min} to {allowed.max}, Kafka 3.3 to 4.3): a cluster with "
+                    "Barnabas nodes must be formatted with --release-version 4.3, and stay there"
                 )
             self.metadata_version = record.feature_level
         elif record.name == KRAFT_VERSION:
@@ -85,6 +87,12 @@ class FeaturesDelta:
         elif record.feature_level == 0:
             self.levels.remove(record.name)
         else:
+            highest = supported_features().get(record.name, LevelRange(0, record.feature_level)).max
+            if record.feature_level > highest:
+                raise MetadataError(
+                    f"{record.name} {record.feature_level} is above what this node supports "
+                    f"({highest}, as Kafka 4.3): lower it with `kafka-features downgrade`"
+                )
             self.levels.put(record.name, record.feature_level)
 
     def apply(self) -> FeaturesImage:

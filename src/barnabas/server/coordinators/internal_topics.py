@@ -43,9 +43,7 @@ def replication_factor(broker: Broker, topic: str) -> int:
     not settle for less. Only a node that is the whole cluster makes do with one, so that it serves
     groups and transactions with Kafka's defaults.
     """
-    cluster, own = broker.image.cluster, {broker.node_id}
-    alone = broker.sole_voter and cluster.brokers.keys() | cluster.controllers.keys() <= own
-    return 1 if alone else broker.config.get_int(_SHAPES[topic][1])
+    return 1 if broker.is_whole_cluster else broker.config.get_int(_SHAPES[topic][1])
 
 
 async def ensure_topic(broker: Broker, topic: str) -> None:

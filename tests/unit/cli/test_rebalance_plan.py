@@ -1,0 +1,61 @@
+"""Plans of `barnabas cluster rebalance`."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from barnabas.cli.rebalance_plan import plan
+
+
+def assignments(brokers, factor):
+    replicas = st.permutations(brokers).map(lambda order: order[:factor])
+    keys = st.tuples(st.sampled_from("abc"), st.integers(0, 12))
+    return st.dictionaries(keys, replicas, min_size=1)
+
+
+def spread(brokers, held):
+    counts = Counter(held)
+    return max(counts[b] for b in brokers) - min(counts[b] for b in brokers)
+
+
+@given(
+    st.integers(1, 3).flatmap(lambda n: assignments([1, 2, 3, 4], n)), st.sampled_from([None, 1, 3])
+)
+def test_brokers_end_up_even_and_a_second_plan_changes_nothing(current, factor):
+    racks = dict.fromkeys([2, 3, 4, 5, 6])
+    after = plan(current, racks, factor)
+    for key, replicas in after.items():
+        assert len(set(replicas)) == len(replicas) == (factor or len(current[key]))
+        assert set(replicas) <= racks.keys()
+    assert spread(racks, [b for each in after.values() for b in each]) <= 1
+    for topic in "abc":
+        assert spread(racks, [b for k, each in after.items() if k[0] == topic for b in each]) <= 1
+    assert plan(after, racks, factor) == after
+
+
+@given(assignments([1, 2, 3, 4, 5], 2))
+def test_no_partition_loses_a_rack(current):
+    racks = {1: "a", 2: "a", 3: "a", 4: "b", 5: "c", 6: "a"}
+    for key, replicas in plan(current, racks).items():
+        assert len({racks[b] for b in replicas}) >= len({racks[b] for b in current[key]})
+
+
+def test_a_new_broker_gets_its_share_and_nothing_else_moves():
+    current = {("t", n): [1 + (n + k) % 3 for k in range(3)] for n in range(12)}
+    after = plan(current, dict.fromkeys([1, 2, 3, 4]))
+    assert Counter(b for key in after for b in after[key] if b not in current[key]) == {4: 9}
+    assert Counter(each[0] for each in after.values()) == {1: 3, 2: 3, 3: 3, 4: 3}
+
+
+def test_leadership_is_passed_along_a_chain():
+    current = {("t", 0): [1, 2], ("t", 1): [1, 2], ("t", 2): [2, 3]}
+    assert sorted(each[0] for each in plan(current, {1: "a", 2: "b", 3: "a"}).values()) == [1, 2, 3]
+
+
+def test_too_few_brokers():
+    with pytest.raises(ValueError, match="t needs 3 replicas, and 2 brokers"):
+        plan({("t", 0): [1]}, {1: None, 2: None}, 3)
