@@ -140,9 +140,9 @@ def test_a_node_that_cannot_join_says_what_to_do(tmp_path: Path) -> None:
             broker._cluster_id = cluster_id
             broker.start()
 
-        with pytest.raises(Exception, match="is not formatted.*run `barnabas format`"):
+        with pytest.raises(Exception, match=r"is not formatted.*run `barnabas format`"):
             start(2, None)
-        with pytest.raises(KafkaError, match="cluster id|belongs to cluster"):
+        with pytest.raises(KafkaError, match=r"cluster id|belongs to cluster"):
             start(2, "AAAAAAAAQACAAAAAAAAAAg")
         twice = up.add_broker()
         with pytest.raises(KafkaError, match=f"running as broker {twice}: stop it, or give this"):
