@@ -12,4 +12,5 @@ MODULES: Final = {
     "recovery": "tests.fuzz.targets",
     "framing": "tests.fuzz.serving",
     "short ways": "tests.fuzz.serving",
+    "between nodes": "tests.fuzz.controller",
 }

@@ -21,11 +21,16 @@ from tests.interop.kafka import REPOSITORY
 
 pytest.importorskip("atheris", reason="atheris has no wheel for this platform")
 
-SHORT = dict.fromkeys(MODULES, 4_000) | {"recovery": 300, "framing": 1_000, "short ways": 40}
+SHORT = dict.fromkeys(MODULES, 4_000) | {
+    "recovery": 300,
+    "framing": 1_000,
+    "short ways": 40,
+    "between nodes": 20,
+}
 SEEDS_APART = dict.fromkeys(MODULES, 1) | {"request": 11}
 """Each seed of a decoder costs its compilation: a short run takes some of them."""
 
-SLOW = ("framing", "request", "short ways")
+SLOW = ("framing", "request", "short ways", "between nodes")
 
 LONG_SECONDS = 60
 LONG_SUM = 1_000_000

@@ -54,12 +54,7 @@ class Connector:
 
     def _client_config(self, listener: str, purpose: str) -> ClientConfig:
         del listener  # every listener is PLAINTEXT
-        config = self._config
-        return ClientConfig(
-            client_id=f"broker-{config.node_id}-{purpose}",
-            request_timeout_ms=config.get_int("request.timeout.ms"),
-            socket_connection_setup_timeout_ms=config.get_int("socket.connection.setup.timeout.ms"),
-        )
+        return ClientConfig(client_id=f"broker-{self._config.node_id}-{purpose}")
 
     async def probe(self, host: str, port: int) -> bool | None:
         """True if the port accepts a connection, False if it refuses, None if neither is heard."""

@@ -11,14 +11,21 @@ WORKS: Final = frozenset(
         "add.partitions.to.txn.retry.backoff.ms",
         "advertised.listeners",
         "auto.create.topics.enable",
+        "auto.leader.rebalance.enable",
+        "broker.heartbeat.interval.ms",
         "broker.id",
         "broker.rack",
+        "broker.session.timeout.ms",
         "compression.gzip.level",
         "compression.lz4.level",
         "compression.type",
         "compression.zstd.level",
         "connections.max.idle.ms",
+        "controlled.shutdown.enable",
         "controller.listener.names",
+        "controller.quorum.auto.join.enable",
+        "controller.quorum.bootstrap.servers",
+        "controller.quorum.voters",
         "controller.quota.window.num",
         "controller.quota.window.size.seconds",
         "cordoned.log.dirs",
@@ -45,6 +52,7 @@ WORKS: Final = frozenset(
         "group.min.session.timeout.ms",
         "inter.broker.listener.name",
         "internal.metadata.log.segment.bytes",
+        "leader.imbalance.check.interval.seconds",
         "listener.security.protocol.map",
         "listeners",
         "log.cleaner.backoff.ms",
@@ -104,7 +112,9 @@ WORKS: Final = frozenset(
         "offsets.retention.minutes",
         "offsets.topic.compression.codec",
         "offsets.topic.num.partitions",
+        "offsets.topic.replication.factor",
         "offsets.topic.segment.bytes",
+        "process.roles",
         "producer.id.expiration.check.interval.ms",
         "producer.id.expiration.ms",
         "queued.max.request.bytes",
@@ -119,8 +129,11 @@ WORKS: Final = frozenset(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         "transaction.state.log.min.isr",
         "transaction.state.log.num.partitions",
+        "transaction.state.log.replication.factor",
         "transaction.state.log.segment.bytes",
         "transactional.id.expiration.ms",
+        "unclean.leader.election.enable",
+        "unclean.leader.election.interval.ms",
     }
 )
 """Honoured in full."""
@@ -128,6 +141,7 @@ WORKS: Final = frozenset(
 _ONE_LOOP = "a node is one event loop; there is no pool or queue of this kind to size."
 _MOVES = "moves between log directories are not built yet."
 _ALONE = "it matters only with more than one node."
+_BETWEEN_NODES = "between nodes, connecting may take 10 s and a request 30 s."
 _GROUPS = "groups of this kind are not built yet."
 _TIERED = "it matters only with tiered storage, which is not built yet."
 _SECURITY = "it matters only on TLS and SASL listeners, which are not built yet."
@@ -140,7 +154,10 @@ _INTERNAL = "internal to Apache Kafka."
 _QUIET: Final = (
     ("log.local.retention.bytes", _TIERED),
     ("log.local.retention.ms", _TIERED),
-    ("log.dir.failure.timeout.ms", "broker and controller share a process."),
+    (
+        "log.dir.failure.timeout.ms",
+        "a failed directory is reported until a controller has heard of it.",
+    ),
     ("remote.", _TIERED),
     ("follower.fetch.last.tiered.offset.enable", _TIERED),
     (
@@ -151,12 +168,10 @@ _QUIET: Final = (
     ("group.coordinator.background.threads", _ONE_LOOP),
     ("group.coordinator.threads", _ONE_LOOP),
     ("group.", _GROUPS),
-    ("offsets.topic.replication.factor", _ONE_REPLICA),
     ("offsets.commit.timeout.ms", "a node that is its own quorum has nobody to wait for."),
     ("offsets.load.buffer.size", "offsets are read in pieces of 256 KiB."),
     ("share.", _GROUPS),
     ("transaction.state.log.load.buffer.size", "transactions are read in pieces of 256 KiB."),
-    ("transaction.state.log.replication.factor", _ONE_REPLICA),
     ("transaction.two.phase.commit.enable", "the request that asks for it (KIP-939) is unstable."),
     ("replication.quota.window.", _ALONE),
     ("alter.log.dirs.replication.quota.window.", _MOVES),
@@ -175,7 +190,7 @@ _QUIET: Final = (
     ("telemetry.max.bytes", "metrics of clients are not collected yet."),
     ("socket.send.buffer.bytes", _KERNEL),
     ("socket.receive.buffer.bytes", _KERNEL),
-    ("socket.connection.setup.", _ALONE),
+    ("socket.connection.setup.", _BETWEEN_NODES),
     ("num.", _ONE_LOOP),
     ("background.threads", _ONE_LOOP),
     ("queued.", "each connection has a budget of its own for unanswered bytes."),
@@ -188,17 +203,15 @@ _QUIET: Final = (
         "what comes while the metadata log is synced shares the next sync.",
     ),
     ("controller.quorum.", _ALONE),
-    ("controller.socket.timeout.ms", _ALONE),
+    ("controller.socket.timeout.ms", _BETWEEN_NODES),
     ("controller.performance.", _INTERNAL),
     ("min.insync.replicas", _ONE_REPLICA),
-    ("auto.leader.rebalance.enable", _ALONE),
-    ("leader.imbalance.", _ALONE),
-    ("unclean.leader.election.", _ALONE),
-    ("controlled.shutdown.enable", _ALONE),
-    ("broker.", _ALONE),
-    ("initial.broker.registration.timeout.ms", _ALONE),
-    ("request.timeout.ms", _ALONE),
-    ("early.start.listeners", "all listeners open together, when the node can answer."),
+    ("initial.broker.registration.timeout.ms", "a node waits for its controllers, and says so."),
+    ("request.timeout.ms", _BETWEEN_NODES),
+    (
+        "early.start.listeners",
+        "controller listeners always open first, the others when it can serve.",
+    ),
     ("server.max.startup.time.ms", "a start ends when the node is up or has failed."),
     ("internal.", _INTERNAL),
 )
@@ -248,7 +261,6 @@ TOPIC: Final[Mapping[str, tuple[str, str]]] = {
     "remote.log.copy.disable": ("no effect", _TOPIC_TIERED),
     "remote.log.delete.on.disable": ("no effect", _TOPIC_TIERED),
     "remote.storage.enable": ("refused", _TOPIC_TIERED),
-    "unclean.leader.election.enable": ("no effect", _TOPIC_ALONE),
 }
 """Topic configs that do not work, or not in full; every other one works."""
 

@@ -327,7 +327,19 @@ def _describe_producers(_world: World, _version: int, _listener: str) -> Iterato
         yield Denial(m.DescribeProducersRequest([topic]), (TOPIC_DENIED,), name)
 
 
+def _between_nodes(key: int) -> Build:
+    """APIs that need a permission on the cluster, and have an error for the whole."""
+
+    def build(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+        yield Denial(API[key].request(), (CLUSTER_DENIED,))
+
+    return build
+
+
 DENIALS: dict[int, Build] = {
+    **{
+        key: _between_nodes(key) for key in (52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 80, 81, 82)
+    },
     **GROUP_DENIALS,
     **TRANSACTION_DENIALS,
     0: _produce,

@@ -34,7 +34,7 @@ def test_the_head_of_a_handler_is_true(key: int, name: str) -> None:
 
 def test_the_documentation_lists_what_is_served() -> None:
     rows = re.findall(
-        r"^\| (\d+) \| (\w+) \| (\d+)(?:–(\d+))?\b.*\| (both|broker).*\|$",
+        r"^\| (\d+) \| (\w+) \| (\d+)(?:–(\d+))?\b.*\| (both|broker|controller).*\|$",
         DOCS.read_text(),
         re.MULTILINE,
     )
@@ -43,6 +43,7 @@ def test_the_documentation_lists_what_is_served() -> None:
     assert [row[:2] for row in told] == [(api.key, api.name) for api in apis]
     for (key, name, low, high, where), api in zip(told, apis, strict=True):
         assert (low, high) == (api.min_version, api.max_version), name
+        assert (where == "controller") == (not api.on_broker), name
         # The Fetch of controllers is another one than that of brokers.
         assert (where == "both") == (api.on_broker and api.on_controller and key != 1), name
 

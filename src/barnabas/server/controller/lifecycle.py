@@ -138,10 +138,9 @@ class Lifecycle:
         config, clock = broker.config, broker.clock
         patience_ms = DUPLICATE_SESSIONS * config.get_int("broker.session.timeout.ms")
         give_up_ms = clock.monotonic_ms() + patience_ms
-        timeout_ms = config.get_int("initial.broker.registration.timeout.ms")
         while True:
             response = await self._channel.send(
-                request, BrokerRegistrationResponse, timeout_ms=timeout_ms
+                request, BrokerRegistrationResponse, timeout_ms=None
             )
             code = response.error_code
             if not code:
