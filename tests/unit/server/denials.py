@@ -18,6 +18,7 @@ from barnabas.wire.messages import (
     alter_client_quotas_request,
     alter_configs_request,
     alter_partition_reassignments_request,
+    alter_replica_log_dirs_request,
     api_versions_request,
     create_partitions_request,
     create_topics_request,
@@ -298,6 +299,12 @@ def _delete_records(_world: World, _version: int, _listener: str) -> Iterator[De
         yield Denial(m.DeleteRecordsRequest([topic], 5000), (TOPIC_DENIED,), name)
 
 
+def _alter_replica_log_dirs(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+    m = alter_replica_log_dirs_request
+    move = m.AlterReplicaLogDir("/elsewhere", [m.AlterReplicaLogDirTopic("t", [0])])
+    yield Denial(m.AlterReplicaLogDirsRequest([move]), (CLUSTER_DENIED,))
+
+
 def _describe_log_dirs(_world: World, version: int, _listener: str) -> Iterator[Denial]:
     code = CLUSTER_DENIED if version >= 3 else NONE
     yield Denial(describe_log_dirs_request.DescribeLogDirsRequest(None), (code,))
@@ -354,6 +361,7 @@ DENIALS: dict[int, Build] = {
     23: _offset_for_leader_epoch,
     32: _describe_configs,
     33: _alter_configs,
+    34: _alter_replica_log_dirs,
     35: _describe_log_dirs,
     37: _create_partitions,
     43: _elect_leaders,

@@ -86,13 +86,12 @@ def test_an_envelope_that_makes_no_sense_is_refused() -> None:
 def test_every_forwarded_api_can_say_that_no_controller_answers(api) -> None:
     for version in range(api.min_version, api.max_version + 1):
         made = refusal(
-            full_message(api.request, version), KafkaError(ErrorCode.REQUEST_TIMED_OUT, "x")
+            full_message(api.request, version),
+            version,
+            KafkaError(ErrorCode.REQUEST_TIMED_OUT, "x"),
         )
         answer = codec.decode(api.response, version, codec.encode(made, version))
-        assert ErrorCode.REQUEST_TIMED_OUT in codes_of(answer) or (api.name, version) == (
-            "ElectLeaders",
-            0,
-        )
+        assert ErrorCode.REQUEST_TIMED_OUT in codes_of(answer)
 
 
 def test_arbitrary_requests_between_nodes_do_no_harm(seed: int) -> None:

@@ -29,7 +29,7 @@ def test_the_head_of_a_handler_is_true(key: int, name: str) -> None:
     assert int(found[4] or found[3]) == api.max_version
     listeners = head.split(";")[1]
     assert ("controller" in listeners) == api.on_controller
-    assert ("broker" in listeners) == api.on_broker
+    assert ("broker" in listeners or "forwarded" in listeners) == api.on_broker
 
 
 def test_the_documentation_lists_what_is_served() -> None:

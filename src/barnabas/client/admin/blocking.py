@@ -356,6 +356,12 @@ class Admin(BlockingAdmin):
         """As `barnabas.Admin.delete_records`."""
         return self._call(lambda admin: admin.delete_records(offsets, timeout_ms=timeout_ms))
 
+    def alter_replica_log_dirs(
+        self, paths: Mapping[Replica, str], *, timeout_ms: int | None = None
+    ) -> None:
+        """As `barnabas.Admin.alter_replica_log_dirs`."""
+        self._call(lambda admin: admin.alter_replica_log_dirs(paths, timeout_ms=timeout_ms))
+
     def describe_log_dirs(
         self,
         broker_ids: Iterable[int] | None = None,

@@ -9,12 +9,15 @@ from typing import Final, NamedTuple
 from barnabas.client.admin.base import Area, check, failure
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.progress import LEADER, Failure
-from barnabas.client.admin.routes import broker, brokers, by_topic, leaders
+from barnabas.client.admin.routes import Routed, broker, brokers, by_topic, leaders
+from barnabas.client.cluster import Cluster
 from barnabas.client.errors import error_code
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages import alter_replica_log_dirs_request as moving
 from barnabas.wire.messages import delete_records_request as deletion
 from barnabas.wire.messages import describe_producers_request as producers
+from barnabas.wire.messages.alter_replica_log_dirs_response import AlterReplicaLogDirsResponse
 from barnabas.wire.messages.delete_records_response import DeleteRecordsResponse
 from barnabas.wire.messages.describe_log_dirs_request import (
     DescribableLogDirTopic,
@@ -125,6 +128,47 @@ class Storage(Area):
         return await self._calls().each(
             offsets, ask, route=leaders, retried=LEADER, timeout_ms=timeout_ms
         )
+
+    async def alter_replica_log_dirs(
+        self, paths: Mapping[Replica, str], *, timeout_ms: int | None = None
+    ) -> None:
+        """Begin to move replicas to other log directories of their brokers.
+
+        `describe_replica_log_dirs` shows how far they are. Raises `AdminError` by replica.
+        """
+
+        async def ask(attempt: Attempt, left: list[Replica]) -> dict[Replica, Failure | None]:
+            directories = [
+                moving.AlterReplicaLogDir(
+                    path,
+                    [
+                        moving.AlterReplicaLogDirTopic(topic, some)
+                        for topic, some in by_topic(
+                            (each.topic, each.partition) for each in left if paths[each] == path
+                        ).items()
+                    ],
+                )
+                for path in dict.fromkeys(paths[each] for each in left)
+            ]
+            request = moving.AlterReplicaLogDirsRequest(directories)
+            answer = await attempt.ask(request, AlterReplicaLogDirsResponse)
+            return {
+                Replica(topic.topic_name, part.partition_index, left[0].broker): failure(
+                    part.error_code
+                )
+                for topic in answer.results
+                for part in topic.partitions
+            }
+
+        async def brokers_of(
+            _cluster: Cluster, left: list[Replica], _again: bool
+        ) -> Routed[Replica]:
+            routed: Routed[Replica] = Routed()
+            for each in left:
+                routed.add(each.broker, each)
+            return routed
+
+        await self._calls().each(paths, ask, route=brokers_of, timeout_ms=timeout_ms)
 
     async def describe_log_dirs(
         self,

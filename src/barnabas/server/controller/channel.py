@@ -76,6 +76,7 @@ class ControllerChannel:
         self._local = local
         self._peers: dict[int, Peer] = {}
         self._closed = False
+        self._failing = False
         #: Fired when another node, or none, has become the active controller.
         self.changed = Signal(self._clock)
         store.on_controller_change(self._controller_changed)
@@ -135,9 +136,17 @@ class ControllerChannel:
                 endpoint.listener, endpoint.host, endpoint.port, purpose="controller-channel"
             )
         try:
-            return await peer.request(request, response)
+            answer = await peer.request(request, response)
         except ClientError:
+            self._failing = True
             return None
+        self._failing = False
+        return answer
+
+    @property
+    def reachable(self) -> bool:
+        """Whether an active controller is known, and the last attempt to reach one did not fail."""
+        return self._store.active or (self._store.controller.node_id >= 0 and not self._failing)
 
     def close(self) -> None:
         """Close all connections for good."""

@@ -126,10 +126,12 @@ async def catch_up(broker: Broker) -> None:
         await broker.published.until(lambda: broker.image.provenance.offset >= end - 1, CATCH_UP_MS)
 
 
-def refusal(message: Any, error: KafkaError) -> Message:
+def refusal(message: Any, version: int, error: KafkaError) -> Message:
     """A response that reports `error` for the whole of a forwarded request and each of its items."""
     api = API[message.API_KEY]
     response: Any = api.response()
+    if api.name == "ElectLeaders" and version == 0:  # it has errors per partition only
+        return _refuse_elections(message, error)
     _set_error(response, error)
     if api.name in _ITEMS:
         asked_in, answered_in, copied = _ITEMS[api.name]
@@ -141,6 +143,19 @@ def refusal(message: Any, error: KafkaError) -> Message:
             _set_error(result, error)
         setattr(response, answered_in, results)
     return response  # type: ignore[no-any-return]
+
+
+def _refuse_elections(message: Any, error: KafkaError) -> Message:
+    from barnabas.wire.messages import elect_leaders_response as told
+
+    results = [
+        told.ReplicaElectionResult(
+            topic.topic,
+            [told.PartitionResult(n, error.code, error.message) for n in topic.partitions],
+        )
+        for topic in message.topic_partitions or ()
+    ]
+    return told.ElectLeadersResponse(replica_election_results=results)
 
 
 def _set_error(message: Any, error: KafkaError) -> None:

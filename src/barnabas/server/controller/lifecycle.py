@@ -320,18 +320,15 @@ class Lifecycle:
             return
         self._want_shut_down = True
         self._heartbeat_now()
-        deadline_ms = broker.clock.monotonic_ms() + SHUTDOWN_MS
-        progress = self._progress
+        now_ms = broker.clock.monotonic_ms
+        began_ms = reached_ms = now_ms()
         while not self._may_shut_down:
-            left_ms = deadline_ms - broker.clock.monotonic_ms()
-            known = await progress.until(
-                lambda: self._may_shut_down or store.controller.node_id >= 0, SHUTDOWN_LEADERLESS_MS
-            )
-            if left_ms <= 0 or not known:
+            if self._channel.reachable:
+                reached_ms = now_ms()
+            if now_ms() - began_ms > SHUTDOWN_MS or now_ms() - reached_ms > SHUTDOWN_LEADERLESS_MS:
                 log.warning("stopping without handing over partitions: no controller has agreed")
                 return
-            if not self._may_shut_down:
-                await progress.wait(left_ms)
+            await self._progress.wait(EAGER_MS)
 
 
 def _name(code: int) -> str:

@@ -131,7 +131,7 @@ def _forwarding(handler: MessageHandler) -> MessageHandler:
         try:
             response: Message | None = await forward(broker, request, message)
         except KafkaError as error:
-            return refusal(message, error)
+            return refusal(message, request.api_version, error)
         if response is not None:
             return response
         result = handler(broker, request, message)
