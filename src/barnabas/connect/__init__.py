@@ -1,0 +1,33 @@
+"""Kafka Connect in Python: the API for connectors, converters and transforms. See docs/connect.md."""
+
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Sink, SinkContext, Source, SourceContext
+from barnabas.connect.converters.base import Converter
+from barnabas.connect.errors import ConfigError, ConnectError, DataError, RetriableError
+from barnabas.connect.records import Batch, Record, TopicPartition
+from barnabas.connect.schema import Field, Schema
+from barnabas.connect.transforms.base import Predicate, Transform, predicate, transform
+
+__all__ = [
+    "Batch",
+    "Config",
+    "ConfigError",
+    "ConnectError",
+    "Context",
+    "Converter",
+    "DataError",
+    "Field",
+    "Predicate",
+    "Record",
+    "RetriableError",
+    "Schema",
+    "Setting",
+    "Sink",
+    "SinkContext",
+    "Source",
+    "SourceContext",
+    "TopicPartition",
+    "Transform",
+    "predicate",
+    "transform",
+]

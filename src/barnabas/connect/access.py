@@ -1,0 +1,52 @@
+"""Which files and commands connectors may use. Only the worker's own config decides that."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from barnabas.connect.config import suggestion
+from barnabas.connect.errors import ConnectError
+
+
+class AccessDenied(ConnectError):
+    """A connector's config asks for a file or command that the worker does not allow."""
+
+
+def real_path(path: str | os.PathLike[str]) -> Path:
+    """An absolute path without links or `..`; the file need not exist."""
+    return Path(os.path.realpath(os.path.expanduser(path)))
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """`folders` is None where any folder is allowed. `protected` paths never are."""
+
+    folders: Sequence[Path] | None = None
+    protected: Sequence[Path] = ()
+    commands: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+    def path(self, path: str | os.PathLike[str]) -> Path:
+        """The path with its links resolved. Raises `AccessDenied`."""
+        if "\0" in os.fspath(path):
+            raise AccessDenied("a path can't contain a NUL character")
+        real = real_path(path)
+        if any(real.is_relative_to(each) for each in self.protected):
+            raise AccessDenied(f"{path} is part of the worker's own code or configuration")
+        if self.folders is not None and not any(map(real.is_relative_to, self.folders)):
+            raise AccessDenied(
+                f"{path} is outside the allowed folders; "
+                "add its folder to connector.allowed.paths in the worker's config"
+            )
+        return real
+
+    def command(self, name: str) -> list[str]:
+        """The arguments of the worker's `commands.NAME`. Raises `AccessDenied`."""
+        if name not in self.commands:
+            raise AccessDenied(
+                f"the worker has no command {name!r}; define commands.NAME=PROGRAM ARGUMENTS in "
+                f"the worker's config and give NAME here.{suggestion(name, self.commands)}"
+            )
+        return list(self.commands[name])

@@ -1,0 +1,219 @@
+"""Definitions of settings, and configs parsed by them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from difflib import get_close_matches
+from fnmatch import fnmatchcase
+from typing import Any, Final, Literal, TypeAlias
+
+from barnabas.connect.errors import Problem, raise_problems
+from barnabas.connect.patterns import compile_pattern
+
+REQUIRED: Final[Any] = object()
+SettingType: TypeAlias = Literal[
+    "string",
+    "boolean",
+    "short",
+    "int",
+    "long",
+    "double",
+    "list",
+    "class",
+    "password",
+    "regex",
+    "path",
+    "command",
+]
+_BITS: Final = {"short": 16, "int": 32, "long": 64}
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One setting of a plugin. Without a `default` it is required.
+
+    Beyond Kafka's types: a "regex" is compiled by RE2, a "path" must lie in the worker's allowed
+    folders, and a "command" must name one of the worker's `commands.*`.
+    """
+
+    name: str
+    type: SettingType = "string"
+    default: Any = REQUIRED
+    doc: str = ""
+    _: KW_ONLY
+    choices: Sequence[str] = ()
+    """Matched without regard to case; the parsed value is spelled as here."""
+    minimum: float | None = None
+    maximum: float | None = None
+    aliases: Sequence[str] = ()
+    """Other names for the same setting."""
+    check: Callable[[Any], object] | None = None
+    """Called with the parsed value; raises `ValueError` to refuse it."""
+    group: str | None = None
+
+    def text_in(self, raw: Mapping[str, str]) -> str | None:
+        """What a config says under this setting's name or an alias."""
+        return next((raw[name] for name in (self.name, *self.aliases) if name in raw), None)
+
+    def parse(self, text: str) -> Any:
+        """The value that `text` stands for. Raises `ValueError`."""
+        value = self._typed(text if self.type == "password" else text.strip())
+        if self.choices:
+            value = list(map(self._chosen, value)) if self.type == "list" else self._chosen(value)
+        if self.minimum is not None and value < self.minimum:
+            raise ValueError(f"{value} is less than {self.minimum}")
+        if self.maximum is not None and value > self.maximum:
+            raise ValueError(f"{value} is more than {self.maximum}")
+        if self.check is not None:
+            self.check(value)
+        return value
+
+    def _typed(self, text: str) -> Any:
+        if self.type == "boolean":
+            if text.lower() not in ("true", "false"):
+                raise ValueError(f"{text!r} is neither true nor false")
+            return text.lower() == "true"
+        if self.type in _BITS or self.type == "double":
+            return _number(text, self.type)
+        if self.type == "list":
+            return [item.strip() for item in text.split(",") if item.strip()]
+        return compile_pattern(text) if self.type == "regex" else text
+
+    def _chosen(self, text: str) -> str:
+        for choice in self.choices:
+            if choice.lower() == text.lower():
+                return choice
+        raise ValueError(
+            f"{text!r} is not one of {', '.join(self.choices)}.{suggestion(text, self.choices)}"
+        )
+
+
+def _number(text: str, kind: str) -> int | float:
+    try:
+        number = float(text) if kind == "double" else int(text)
+    except ValueError:
+        raise ValueError(
+            f"{text!r} is not a {'' if kind == 'double' else 'whole '}number"
+        ) from None
+    limit = 1 << (_BITS[kind] - 1) if kind in _BITS else math.inf
+    if not -limit <= number < limit:
+        raise ValueError(f"{text} is out of range for type {kind}")
+    return number
+
+
+class Config(Mapping[str, Any]):
+    """Parsed settings by name, with defaults. `raw` has every key of the config as text."""
+
+    def __init__(self, values: Mapping[str, Any], raw: Mapping[str, str]) -> None:
+        self._values = values
+        self.raw = raw
+
+    def __getitem__(self, name: str) -> Any:
+        return self._values[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def prefixed(self, prefix: str) -> dict[str, str]:
+        """The keys that begin with `prefix`, without it."""
+        return prefixed(self.raw, prefix)
+
+
+def prefixed(raw: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """The keys that begin with `prefix`, without it."""
+    return {key[len(prefix) :]: value for key, value in raw.items() if key.startswith(prefix)}
+
+
+def parse(settings: Iterable[Setting], raw: Mapping[str, str]) -> tuple[Config, list[Problem]]:
+    """A config and what is wrong with it. Settings with a problem are None."""
+    settings = list(settings)
+    known = {name for each in settings for name in (each.name, *each.aliases)}
+    values: dict[str, Any] = {}
+    problems = []
+    for setting in settings:
+        text = setting.text_in(raw)
+        values[setting.name] = None
+        required = setting.default is REQUIRED
+        if text is not None and not text.strip() and (required or setting.default is None):
+            text = None
+        if text is None and required:
+            close = get_close_matches(setting.name, [k for k in raw if k not in known], 1, 0.75)
+            hint = f" Did you mean it by {close[0]!r}?" if close else ""
+            problems.append(Problem(setting.name, f"is required. {setting.doc}".strip() + hint))
+        elif text is None and not (setting.type == "regex" and setting.default is not None):
+            values[setting.name] = setting.default
+        else:
+            try:
+                values[setting.name] = setting.parse(setting.default if text is None else text)
+            except ValueError as error:
+                problems.append(Problem(setting.name, str(error)))
+    return Config(values, raw), problems
+
+
+def parsed(settings: Iterable[Setting], raw: Mapping[str, str]) -> Config:
+    """As `parse`, but raises `ConfigError`."""
+    config, problems = parse(settings, raw)
+    raise_problems(problems)
+    return config
+
+
+def unknown_keys(
+    settings: Iterable[Setting], raw: Mapping[str, str], accepted: Iterable[str] = ()
+) -> tuple[list[Problem], list[str]]:
+    """Keys that are misspelled settings, and keys that are simply not known.
+
+    Only the first kind is an error: configs written for Java carry many keys that mean nothing
+    here. `accepted` has glob patterns of further valid keys.
+    """
+    known = [name for each in settings for name in (each.name, *each.aliases)]
+    patterns = list(accepted)
+    misspelled, others = [], []
+    for key in raw:
+        if key in known or any(fnmatchcase(key, pattern) for pattern in patterns):
+            continue
+        meant = next((name for name in known if name not in raw and _is_typo(key, name)), None)
+        if meant is None:
+            others.append(key)
+        else:
+            misspelled.append(Problem(key, f"is not a setting. Did you mean {meant!r}?"))
+    return misspelled, others
+
+
+def _is_typo(key: str, name: str) -> bool:
+    """Whether the two differ by case, separators, or one or two slips of the finger."""
+    a, b = (text.lower().replace("_", ".").replace("-", ".") for text in (key, name))
+    return a.replace(".", "") == b.replace(".", "") or _within(a, b, 1 if len(b) < 12 else 2)
+
+
+def _within(a: str, b: str, edits: int) -> bool:
+    """Whether the Damerau-Levenshtein distance is at most `edits`."""
+    if abs(len(a) - len(b)) > edits:
+        return False
+    same = next((i for i, (x, y) in enumerate(zip(a, b, strict=False)) if x != y), None)
+    if same is None:
+        return True
+    a, b = a[same:], b[same:]
+    rests = [(a[1:], b), (a, b[1:]), (a[1:], b[1:])]
+    if a[:2] == b[1::-1]:
+        rests.append((a[2:], b[2:]))
+    return edits > 0 and any(_within(x, y, edits - 1) for x, y in rests)
+
+
+def suggestion(name: str, known: Iterable[str]) -> str:
+    """ " Did you mean 'x'?", or nothing if no name is close."""
+    close = get_close_matches(name[:200], list(known), 1)
+    return f" Did you mean {close[0]!r}?" if close else ""
+
+
+def as_text(value: object) -> str:
+    """A value of a JSON or YAML config as the text that a properties file would have."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, list | tuple):
+        return ",".join(map(as_text, value))
+    return str(value)

@@ -1,0 +1,230 @@
+"""The classes that connectors extend.
+
+One instance is one task. The worker calls its methods one at a time. Plain methods run in the
+task's own thread and may block; `async def` methods run on the task's own event loop.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, ClassVar, TypeAlias, TypeVar
+
+from barnabas.connect.access import Access
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.errors import RetriableError
+from barnabas.connect.records import Batch, Position, Record, TopicPartition
+
+T = TypeVar("T")
+MaybeAsync: TypeAlias = T | Awaitable[T]
+Polled: TypeAlias = Batch | Record | Iterable[Batch | Record] | None
+Offsets: TypeAlias = Mapping[TopicPartition, int]
+"""The next offset to read, by partition."""
+SourceOffsets: TypeAlias = Sequence[tuple[Position, Position | None]]
+"""Pairs of source partition and source offset."""
+
+
+def position_key(partition: Position | None) -> tuple[tuple[str, Any], ...]:
+    """A source partition in a form that can be a dict key, whatever the order of its fields."""
+    return tuple(sorted((partition or {}).items()))
+
+
+def _reraise(_record: Record, error: Exception) -> None:
+    raise error
+
+
+@dataclass
+class Context:
+    """What the worker offers a connector."""
+
+    name: str
+    """The connector's name."""
+    task_id: int = -1
+    access: Access = field(default_factory=Access)
+    client_settings: Callable[[str], dict[str, str]] = lambda _kind: {}
+    """Settings for a "producer", "consumer" or "admin" client of the worker's cluster."""
+    stopping: threading.Event = field(default_factory=threading.Event)
+    """Set when the task should stop."""
+    report: Callable[[Record, Exception], None] = _reraise
+    """Hand a bad record to `errors.*`. Raises the error unless `errors.tolerance` is all."""
+    progress: tuple[int, int] | None = None
+    """Set it to (done, total), in any unit, to show a percentage on the terminal."""
+    commit_requested: bool = False
+
+    @property
+    def log(self) -> logging.Logger:
+        """The connector's logger."""
+        return logging.getLogger(f"barnabas.connect.connectors.{self.name}")
+
+    def path(self, path: str | os.PathLike[str]) -> Path:
+        """Check a path against the allowed folders and resolve its links. Call it for every file
+        that is not a setting of type "path", such as the matches of a glob."""
+        return self.access.path(path)
+
+    def command(self, name: str) -> list[str]:
+        """The arguments of a command that the worker's config defines."""
+        return self.access.command(name)
+
+    def wait(self, seconds: float) -> bool:
+        """Sleep in a blocking method. Returns True at once when the task should stop."""
+        return self.stopping.wait(seconds)
+
+    def request_commit(self) -> None:
+        """Commit offsets after the current call, without waiting for the interval."""
+        self.commit_requested = True
+
+
+@dataclass
+class SourceContext(Context):
+    """What the worker offers a source task."""
+
+    stored: dict[Any, tuple[Position, Position | None]] = field(default_factory=dict)
+    transaction_end: str | None = None
+
+    def offset(self, partition: Position) -> Position | None:
+        """The last committed offset of a source partition."""
+        return self.stored.get(position_key(partition), (None, None))[1]
+
+    def offsets(self) -> SourceOffsets:
+        """All committed offsets of the connector."""
+        return [pair for pair in self.stored.values() if pair[1] is not None]
+
+    def commit_transaction(self) -> None:
+        """With `transaction.boundary=connector`: commit after the records of this poll."""
+        self.transaction_end = "commit"
+
+    def abort_transaction(self) -> None:
+        """With `transaction.boundary=connector`: abort after the records of this poll."""
+        self.transaction_end = "abort"
+
+
+@dataclass
+class SinkContext(Context):
+    """What the worker offers a sink task."""
+
+    assignment: set[TopicPartition] = field(default_factory=set)
+    seeks: dict[TopicPartition, int] = field(default_factory=dict)
+
+    def seek(self, offsets: Offsets) -> None:
+        """Go on from these offsets after the current call."""
+        self.seeks.update(offsets)
+
+
+class Connector:
+    """What sources and sinks share."""
+
+    settings: ClassVar[Sequence[Setting]] = ()
+    accepted: ClassVar[Sequence[str]] = ()
+    """Glob patterns of further valid keys, which `config.raw` has: "source.cluster.*"."""
+    version: ClassVar[str | None] = None
+    default_converter: ClassVar[str] = "JsonConverter"
+    """For keys and values, where neither the connector's config nor the worker's names one."""
+    reconfigure_seconds: ClassVar[float | None] = None
+    """Call `task_configs` again this often; tasks restart when its result changes."""
+
+    config: Config
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> MaybeAsync[None]:
+        """Check settings against each other. Raises `ConfigError`."""
+
+    @classmethod
+    def task_configs(
+        cls, config: Config, context: Context
+    ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
+        """One dict per task, at most `config["tasks.max"]`, with the keys to add to its config."""
+        raise NotImplementedError
+
+    @classmethod
+    def alter_offsets(
+        cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
+    ) -> MaybeAsync[bool]:
+        """A user changes the offsets of the stopped connector; an offset of None is a reset.
+
+        Raise `ConnectError` to refuse. Return True if offsets kept elsewhere are changed too, or
+        there are none. Sinks get pairs of `TopicPartition` and int.
+        """
+        del config, context, offsets
+        return False
+
+    @classmethod
+    def is_transient(cls, error: Exception) -> bool:
+        """Whether the task should restart with back-off after this error instead of failing."""
+        return isinstance(error, RetriableError | ConnectionError | TimeoutError)
+
+    def start(self) -> MaybeAsync[None]:
+        """Open connections and files."""
+
+    def stop(self) -> MaybeAsync[None]:
+        """Release them. Also called after a failure, even one in `start`."""
+
+
+class Source(Connector):
+    """Reads another system and returns records for Kafka."""
+
+    exactly_once: ClassVar[bool] = False
+    """Whether the task resumes exactly at its stored offsets."""
+    defines_transactions: ClassVar[bool] = False
+    """Whether it calls `context.commit_transaction`."""
+
+    def __init__(self, config: Config, context: SourceContext) -> None:
+        self.config = config
+        self.context = context
+
+    @classmethod
+    def task_configs(
+        cls, config: Config, context: Context
+    ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
+        """One task, unless a subclass knows how to divide the work."""
+        del config, context
+        return [{}]
+
+    def poll(self) -> MaybeAsync[Polled]:
+        """The next records, or None if there are none; the worker then waits a moment.
+
+        Return within about a second: offsets are committed between two calls.
+        """
+        raise NotImplementedError
+
+    def commit(self, offsets: SourceOffsets) -> MaybeAsync[None]:
+        """These offsets are stored and all records up to them are in Kafka: acknowledge them."""
+
+
+class Sink(Connector):
+    """Writes records from Kafka to another system."""
+
+    def __init__(self, config: Config, context: SinkContext) -> None:
+        self.config = config
+        self.context = context
+
+    @classmethod
+    def task_configs(
+        cls, config: Config, context: Context
+    ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
+        """`tasks.max` tasks; their consumer group divides the partitions."""
+        del context
+        return [{} for _ in range(config["tasks.max"])]
+
+    def open(self, partitions: Sequence[TopicPartition]) -> MaybeAsync[Offsets | None]:
+        """These partitions are assigned. A sink that stores offsets with its data returns them."""
+
+    def put(self, batch: Batch) -> MaybeAsync[None]:
+        """Write or buffer records of one partition, in order. Tombstones have the value None."""
+        raise NotImplementedError
+
+    def tick(self) -> MaybeAsync[None]:
+        """Called about once a second, with or without records: for work that a clock triggers."""
+
+    def flush(self) -> MaybeAsync[None]:
+        """Make everything that `put` received durable. Called before each commit."""
+
+    def pre_commit(self, offsets: Offsets) -> MaybeAsync[Offsets]:
+        """Called after `flush` with the current positions. Returns those that are safe to commit."""
+        return offsets
+
+    def close(self, partitions: Sequence[TopicPartition]) -> MaybeAsync[None]:
+        """These partitions are gone. Drop what is still buffered for them: it is read again."""

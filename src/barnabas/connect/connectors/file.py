@@ -1,0 +1,220 @@
+"""Kafka's file source and sink: one line of UTF-8 text is one record."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import select
+import stat
+from collections.abc import Sequence
+from typing import Any, Final
+
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Polled, Sink, Source
+from barnabas.connect.errors import ConfigError, ConnectError, DataError
+from barnabas.connect.logical import text_of
+from barnabas.connect.records import Batch, Record
+from barnabas.connect.schema import Schema
+
+READ_BYTES: Final = 1 << 20
+MAX_LINE_BYTES: Final = 64 << 20
+
+
+def _check_file(config: Config, context: Context) -> None:
+    if config["file"] is None and context.access.folders is not None:
+        raise ConfigError("file", "is required where the worker limits the folders")
+    if config["file"] is not None and context.path(config["file"]).is_dir():
+        raise ConfigError("file", f"{config['file']} is a folder, not a file")
+
+
+class FileSource(Source):
+    """Follows one file. Its offset is the byte position after the last complete line."""
+
+    settings = (
+        Setting("file", "path", None, "The file to read; standard input if not set."),
+        Setting("topic", doc="The topic to write to."),
+        Setting("batch.size", "int", 2000, "The most lines in one batch.", minimum=1),
+    )
+    default_converter = "StringConverter"
+    exactly_once = True
+
+    _fd: int | None = None
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """Standard input can't be read again, so it can't be exactly once."""
+        _check_file(config, context)
+        if config["file"] is None and config.get("exactly.once.support") == "required":
+            raise ConfigError("exactly.once.support", "standard input can't be read exactly once")
+
+    @classmethod
+    def alter_offsets(
+        cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
+    ) -> bool:
+        """Accept `{"filename": ...}: {"position": n}`."""
+        del context
+        if config["file"] is None:
+            raise ConnectError("standard input has no offsets")
+        for partition, offset in offsets:
+            if offset is None:
+                continue
+            if type(offset.get("position")) is not int or offset["position"] < 0:
+                raise ConnectError("an offset must be null or have a 'position' of 0 or more")
+            if "filename" not in (partition or {}):
+                raise ConnectError("a partition must have the key 'filename'")
+        return True
+
+    def start(self) -> None:
+        """Find the stored position. The file is opened once it exists."""
+        self._name = self.config["file"]
+        self._partition = {"filename": self._name}
+        stored = self.context.offset(self._partition) if self._name else None
+        self._position: int = stored["position"] if stored else 0
+        self._rest = b""
+        self._regular = False
+        self._warned: set[str] = set()
+
+    def poll(self) -> Polled:
+        """The complete lines of the next block."""
+        data = self._read()
+        if data is None:
+            return None
+        if self._position == 0 and data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+            raise ConnectError(f"{self._name or 'the input'} is UTF-16; save it as UTF-8")
+        # A final CR may be the first half of CR LF.
+        end = max(data.rfind(b"\n"), data.rfind(b"\r", 0, len(data) - 1)) + 1
+        block, self._rest = data[:end], data[end:]
+        if len(self._rest) > MAX_LINE_BYTES:
+            raise ConnectError(
+                f"{self._name}: the line at byte {self._position + end} is longer than "
+                f"{MAX_LINE_BYTES >> 20} MiB; is it a text file?"
+            )
+        if self._position == 0 and block.startswith(codecs.BOM_UTF8):
+            block, self._position = block[3:], 3
+        lines, size = block.splitlines(keepends=True), self.config["batch.size"]
+        return [self._batch(lines[at : at + size]) for at in range(0, len(lines), size)]
+
+    def _batch(self, lines: list[bytes]) -> Batch:
+        data = b"".join(lines)
+        try:
+            text = data.decode()
+        except UnicodeDecodeError:
+            values = self._valid(lines)
+        else:
+            if "\r" in text:
+                text = text.replace("\r\n", "\n").replace("\r", "\n")
+            values = text.split("\n")[:-1]
+        self._position += len(data)
+        return Batch(
+            self.config["topic"],
+            values,
+            value_schema=Schema.STRING,
+            source_partition=self._partition,
+            source_offset={"position": self._position} if self._regular else None,
+        )
+
+    def _valid(self, lines: list[bytes]) -> list[str]:
+        values, position = [], self._position
+        for line in lines:
+            content = line.rstrip(b"\r\n")
+            try:
+                values.append(content.decode())
+            except UnicodeDecodeError:
+                error = DataError(
+                    f"{self._name or 'the input'}: the line at byte {position} is not UTF-8; "
+                    "save the file as UTF-8"
+                )
+                self.context.report(Record(self.config["topic"], content), error)
+            position += len(line)
+        return values
+
+    def _read(self) -> bytes | None:
+        """The unfinished line and what has come since; None if nothing has."""
+        fd = self._fd if self._fd is not None else self._open()
+        if fd is None:
+            return None
+        if not self._regular:
+            if not select.select([fd], [], [], 0.1)[0]:
+                return None
+            data = os.read(fd, READ_BYTES) or (b"\n" if self._rest else b"")
+            return self._rest + data if data else None
+        size, at = os.fstat(fd).st_size, self._position + len(self._rest)
+        if size < at:
+            self.context.log.warning("%s was truncated; reading it from the start", self._name)
+            self._position, self._rest, at = 0, b"", 0
+        data = os.pread(fd, READ_BYTES, at)
+        self.context.progress = (at + len(data), size)
+        if not data and self._rest and not self._warned:
+            self._warn("%s: the last line has no line end yet; it is sent once it has one")
+        return self._rest + data if data else None
+
+    def _open(self) -> int | None:
+        if self._name is None:
+            self._fd = os.dup(0)
+            return self._fd
+        try:
+            self._fd = os.open(self.context.path(self._name), os.O_RDONLY | os.O_NONBLOCK)
+        except FileNotFoundError:
+            self._warn("%s does not exist yet; waiting for it")
+            return None
+        except OSError as error:
+            raise ConnectError(f"{self._name} can't be read: {error.strerror}") from None
+        self._warned.clear()
+        self._regular = stat.S_ISREG(os.fstat(self._fd).st_mode)
+        return self._fd
+
+    def _warn(self, message: str) -> None:
+        if message not in self._warned:
+            self._warned.add(message)
+            self.context.log.warning(message, self._name)
+
+    def stop(self) -> None:
+        """Close the file."""
+        if self._fd is not None:
+            os.close(self._fd)
+
+
+class FileSink(Sink):
+    """Appends each value to a file as a line."""
+
+    settings = (
+        Setting("file", "path", None, "The file to append to; standard output if not set."),
+    )
+    default_converter = "StringConverter"
+
+    _fd: int | None = None
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """The path must not be a folder."""
+        _check_file(config, context)
+
+    def start(self) -> None:
+        """Open or create the file."""
+        name = self.config["file"]
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
+        try:
+            self._fd = os.dup(1) if name is None else os.open(self.context.path(name), flags, 0o666)
+        except OSError as error:
+            raise ConnectError(f"{name} can't be written: {error.strerror}") from None
+
+    def put(self, batch: Batch) -> None:
+        """One write per batch, so that the lines of several tasks don't mix."""
+        assert self._fd is not None
+        try:
+            text = "\n".join(batch.values)
+        except TypeError:
+            text = "\n".join([text_of(value, batch.value_schema) for value in batch.values])
+        data = memoryview((text + "\n").encode(errors="replace"))
+        while data:
+            data = data[os.write(self._fd, data) :]
+
+    def flush(self) -> None:
+        """Sync the file before its offsets are committed."""
+        if self._fd is not None and stat.S_ISREG(os.fstat(self._fd).st_mode):
+            os.fdatasync(self._fd)
+
+    def stop(self) -> None:
+        """Close the file."""
+        if self._fd is not None:
+            os.close(self._fd)

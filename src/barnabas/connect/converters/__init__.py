@@ -1,0 +1,23 @@
+"""The built-in converters. Their modules are imported when they are first used."""
+
+from barnabas.connect.plugin import Plugin
+
+_KAFKA = "org.apache.kafka.connect"
+_SIMPLE = "barnabas.connect.converters.simple"
+_NUMBERS = ("Boolean", "ByteArray", "Double", "Float", "Integer", "Long", "Short")
+
+BUILT_IN = tuple(
+    Plugin("converter", name, module, name.rpartition(".")[2])
+    for name, module in (
+        *((f"{_KAFKA}.converters.{kind}Converter", _SIMPLE) for kind in _NUMBERS),
+        (f"{_KAFKA}.json.JsonConverter", "barnabas.connect.converters.json_"),
+        (f"{_KAFKA}.storage.StringConverter", _SIMPLE),
+        (f"{_KAFKA}.storage.SimpleHeaderConverter", "barnabas.connect.converters.headers"),
+        ("io.confluent.connect.avro.AvroConverter", "barnabas.connect.converters.avro"),
+        (
+            "io.confluent.connect.json.JsonSchemaConverter",
+            "barnabas.connect.converters.json_schema",
+        ),
+        ("io.confluent.connect.protobuf.ProtobufConverter", "barnabas.connect.converters.protobuf"),
+    )
+)

@@ -1,0 +1,326 @@
+"""Avro with a schema registry. Connect's attributes travel as `connect.*` properties."""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+from collections.abc import Mapping
+from datetime import datetime, time
+from typing import Any, Final
+
+from barnabas.connect import logical
+from barnabas.connect.config import Config
+from barnabas.connect.converters.mapping import Convert, Reader, Writer
+from barnabas.connect.converters.registry import Decode, Encode, RegistryConverter
+from barnabas.connect.errors import DataError, require
+from barnabas.connect.schema import DATE_NAME, DECIMAL_NAME, TIME_NAME, TIMESTAMP_NAME, Schema
+from barnabas.serialization.registry import schemas
+
+DEFAULT_NAME: Final = "io.confluent.connect.avro.ConnectDefault"
+ENTRY_NAME: Final = "io.confluent.connect.avro.MapEntry"
+UNION_NAME: Final = "io.confluent.connect.avro.Union"
+_FROM_AVRO: Final = {
+    "int": "int32",
+    "long": "int64",
+    "float": "float32",
+    "double": "float64",
+    "boolean": "boolean",
+    "string": "string",
+    "bytes": "bytes",
+}
+_TO_AVRO: Final = {"int8": "int", "int16": "int"} | {v: k for k, v in _FROM_AVRO.items()}
+_LOGICAL: Final = {DATE_NAME: "date", TIME_NAME: "time-millis", TIMESTAMP_NAME: "timestamp-millis"}
+_TEMPORAL: Final = {
+    "date": Schema.DATE,
+    "time-millis": Schema.TIME,
+    "timestamp-millis": Schema.TIMESTAMP,
+    "time-micros": Schema.TIME,
+    "timestamp-micros": Schema.TIMESTAMP,
+}
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+
+class _Defaults(Writer):
+    """Values as Avro's JSON wants them in `default`."""
+
+    def decimal(self, scale: int) -> Convert:
+        return lambda value: logical.decimal_to_bytes(value, scale).decode("latin-1")
+
+    def binary(self) -> Convert:
+        return lambda value: value.decode("latin-1")
+
+
+class _Describer:
+    """Connect's schema as Avro's. A record is defined once and referred to by name after that."""
+
+    def __init__(self) -> None:
+        self._names: dict[Schema, str] = {}
+
+    def nullable(self, schema: Schema) -> Any:
+        node = self._node(schema)
+        if not schema.optional:
+            return node
+        return ["null", node] if schema.default is None else [node, "null"]
+
+    def _node(self, schema: Schema) -> Any:
+        node: dict[str, Any]
+        if schema.type == "struct":
+            same = schema.replace(optional=False, default=None)
+            if same in self._names:
+                return self._names[same]
+            self._names[same] = name = self._unused(schema.name or DEFAULT_NAME)
+            node = self._record(name, schema.by_name)
+        elif schema.keys is not None and schema.values is not None:
+            if schema.keys.type == "string" and not schema.keys.optional:
+                node = {"type": "map", "values": self.nullable(schema.values)}
+            else:
+                self._names[schema] = name = self._unused(ENTRY_NAME)
+                entry = self._record(name, {"key": schema.keys, "value": schema.values})
+                node = {"type": "array", "items": {**entry, "connect.internal.type": "MapEntry"}}
+        elif schema.values is not None:
+            node = {"type": "array", "items": self.nullable(schema.values)}
+        else:
+            node = {"type": _TO_AVRO[schema.type]}
+        node |= _properties(schema)
+        return node["type"] if len(node) == 1 else node
+
+    def _unused(self, wanted: str) -> str:
+        parts = (re.sub(r"\W|^(?=\d)|^$", "_", part, flags=re.ASCII) for part in wanted.split("."))
+        name = base = ".".join(parts)
+        number = 1
+        while name in self._names.values():
+            number += 1
+            name = f"{base}{number}"
+        return name
+
+    def _record(self, name: str, members: Mapping[str, Schema]) -> dict[str, Any]:
+        fields = []
+        for member, schema in members.items():
+            if not _NAME.fullmatch(member):
+                raise DataError(f"Avro does not allow the field name {member!r}; use ReplaceField")
+            field = {"name": member, "type": self.nullable(schema)}
+            if schema.default is not None or schema.optional:
+                field["default"] = _Defaults()(schema)(None)
+            fields.append(field)
+        space, _, simple = name.rpartition(".")
+        return {"type": "record", "name": simple, "namespace": space, "fields": fields}
+
+
+def _properties(schema: Schema) -> dict[str, Any]:
+    made: dict[str, Any] = {
+        "connect.doc": schema.doc,
+        "connect.version": schema.version,
+        "connect.parameters": dict(schema.parameters) or None,
+        "connect.name": schema.name,
+        "connect.type": schema.type if schema.type in ("int8", "int16") else None,
+        "logicalType": _LOGICAL.get(schema.name or ""),
+    }
+    if schema.name == DECIMAL_NAME and (scale := logical.scale_of(schema)) >= 0:
+        precision = int(schema.parameters.get("connect.decimal.precision", max(64, scale)))
+        made |= {"logicalType": "decimal", "scale": scale, "precision": precision}
+    return {key: value for key, value in made.items() if value is not None}
+
+
+class _Interpreter:
+    """Avro's schema, as fastavro has parsed it, as Connect's."""
+
+    def __init__(self, named: Mapping[str, Any]) -> None:
+        self._named = named
+        self._open: set[str] = set()
+
+    def schema(self, node: Any) -> Schema:
+        if isinstance(node, list):
+            branches = [each for each in node if each != "null"]
+            if len(branches) == 1:
+                return self.schema(branches[0]).as_optional(len(node) > 1)
+            members = {_branch_name(each): self.schema(each).as_optional() for each in branches}
+            return Schema.struct(members, name=UNION_NAME, optional=len(node) > len(branches))
+        if isinstance(node, str):
+            node = self._named.get(node, {"type": node})
+        plain = self._plain(node)
+        return plain.replace(
+            name=node.get("connect.name", plain.name),
+            version=node.get("connect.version", plain.version),
+            doc=node.get("connect.doc"),
+            parameters=node.get("connect.parameters", plain.parameters),
+        )
+
+    def _plain(self, node: Any) -> Schema:
+        kind, meaning = node["type"], node.get("logicalType")
+        if meaning == "decimal":
+            return Schema.decimal(node.get("scale", 0), node.get("precision"))
+        if meaning in _TEMPORAL:
+            return _TEMPORAL[meaning]
+        if kind == "record":
+            return self._record(node)
+        if kind == "map":
+            return Schema.map(Schema.STRING, self.schema(node["values"]))
+        if kind == "array":
+            item = self.schema(node["items"])
+            if (item.name or "").startswith(ENTRY_NAME):
+                return Schema.map(item.by_name["key"], item.by_name["value"])
+            return Schema.array(item)
+        if kind in ("enum", "fixed"):
+            return Schema("string" if kind == "enum" else "bytes", name=node["name"])
+        if kind == "null":
+            return Schema.STRING.as_optional()
+        return Schema(node.get("connect.type") or _FROM_AVRO[kind])
+
+    def _record(self, node: Any) -> Schema:
+        name = node["name"]
+        if name in self._open:
+            raise DataError(f"the Avro record {name} contains itself; Connect's schemas can't")
+        self._open.add(name)
+        fields = []
+        for field in node["fields"]:
+            schema, default = self.schema(field["type"]), field.get("default")
+            if default is not None and schema.type not in ("struct", "array", "map"):
+                schema = schema.replace(default=_default(schema, default))
+            fields.append((field["name"], schema))
+        self._open.remove(name)
+        return Schema.struct(fields, name=None if name.startswith(DEFAULT_NAME) else name)
+
+
+def _default(schema: Schema, value: Any) -> Any:
+    if schema.type == "bytes":
+        value = value.encode("latin-1")
+    try:
+        return _AvroReader().present(schema)(value)
+    except DataError:
+        return None
+
+
+def _branch_name(node: Any) -> str:
+    name = node if isinstance(node, str) else node.get("name", node["type"])
+    return str(name).rpartition(".")[2]
+
+
+def _has_entries(schema: Schema) -> bool:
+    return schema.keys is not None and (schema.keys.type != "string" or schema.keys.optional)
+
+
+class _AvroWriter(Writer):
+    def decimal(self, scale: int) -> Convert:
+        check = super().decimal(scale)
+        return lambda value: logical.decimal_to_bytes(check(value), scale)
+
+    def temporal(self, schema: Schema) -> Convert:
+        """fastavro takes the objects, and knows the unit of the registered schema."""
+        check = super().temporal(schema)
+
+        def convert(value: Any) -> Any:
+            stored = check(value)
+            if isinstance(value, datetime) and value.tzinfo is None:
+                return logical.from_epoch_ms(stored)
+            return value if isinstance(value, datetime | time) else stored
+
+        return convert
+
+    def map(self, schema: Schema) -> Convert:
+        inner = super().map(schema)
+        if not _has_entries(schema):
+            return inner
+        return lambda value: [{"key": k, "value": v} for k, v in inner(value).items()]
+
+    def struct(self, schema: Schema) -> Convert:
+        inner = super().struct(schema)
+        if schema.name != UNION_NAME:
+            return inner
+        return lambda value: next((v for v in inner(value).values() if v is not None), None)
+
+
+class _AvroReader(Reader):
+    def decimal(self, scale: int) -> Convert:
+        inner = super().decimal(scale)
+        return lambda v: logical.decimal_from_bytes(v, scale) if isinstance(v, bytes) else inner(v)
+
+    def present(self, schema: Schema) -> Convert:
+        if schema.type == "string":
+            return str  # fastavro makes a UUID of logicalType uuid
+        return super().present(schema)
+
+    def map(self, schema: Schema) -> Convert:
+        inner = super().map(schema)
+        if not _has_entries(schema):
+            return inner
+        return lambda value: inner({entry["key"]: entry["value"] for entry in value})
+
+    def struct(self, schema: Schema) -> Convert:
+        if schema.name != UNION_NAME:
+            return super().struct(schema)
+        branches = {name: self.present(kind) for name, kind in schema.fields}
+
+        def convert(value: Any) -> dict[str, Any]:
+            names = list(branches)
+            if isinstance(value, tuple):  # the name of a record, and the record
+                names, value = [value[0].rpartition(".")[2]], value[1]
+            names.sort(key=lambda name: (name == "string") != isinstance(value, str))
+            for name in names:
+                try:
+                    return {**dict.fromkeys(branches), name: branches[name](value)}
+                except DataError:
+                    continue
+            raise DataError("the value fits no branch of its union")
+
+        return convert
+
+    def nullable(self, schema: Schema) -> Convert:
+        inner = super().nullable(schema)
+        if schema.type != "struct" or schema.name == UNION_NAME:
+            return inner
+        return lambda value: inner(value[1] if isinstance(value, tuple) else value)
+
+
+class AvroConverter(RegistryConverter):
+    """See the module."""
+
+    kind = schemas.AVRO
+    accepted = (*RegistryConverter.accepted, "connect.meta.data", "enhanced.avro.schema.support")
+
+    def __init__(self, config: Config, part: str = "value") -> None:
+        super().__init__(config, part)
+        self._avro = require("fastavro", "avro")
+
+    def describe(self, schema: Schema) -> str:
+        """See `RegistryConverter`. At the top, null is a tombstone and needs no union."""
+        return json.dumps(_Describer().nullable(schema.as_optional(False)), separators=(",", ":"))
+
+    def _parse(self, registered: schemas.Schema) -> tuple[Any, Schema]:
+        named: dict[str, Any] = {}
+        try:
+            for used in self.registry.referenced(registered).values():
+                self._avro.parse_schema(json.loads(used.schema.text), named_schemas=named)
+            parsed = self._avro.parse_schema(json.loads(registered.text), named_schemas=named)
+        except (ValueError, self._avro.schema.SchemaParseException) as error:
+            raise DataError(f"the Avro schema is not valid: {error}") from None
+        return parsed, _Interpreter(named).schema(parsed)
+
+    def encoder(self, registered: schemas.Schema) -> Encode:
+        """See `RegistryConverter`."""
+        parsed, schema = self._parse(registered)
+        convert, write = _AvroWriter()(schema), self._avro.schemaless_writer
+
+        def encode(value: Any) -> bytes:
+            out = io.BytesIO()
+            write(out, parsed, convert(value))
+            return out.getvalue()
+
+        return encode
+
+    def decoder(self, registered: schemas.Schema) -> Decode:
+        """See `RegistryConverter`."""
+        parsed, schema = self._parse(registered)
+        convert, read = _AvroReader(use_defaults=False)(schema), self._avro.schemaless_reader
+
+        def decode(data: bytes) -> tuple[Schema, Any]:
+            source = io.BytesIO(data)
+            try:
+                value = read(source, parsed, None, return_record_name=True)
+            except (EOFError, ValueError, IndexError, OverflowError):
+                raise DataError("the bytes don't match their Avro schema") from None
+            if source.read(1):
+                raise DataError("there are bytes left after the Avro value")
+            return schema, convert(value)
+
+        return decode

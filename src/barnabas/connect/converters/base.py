@@ -1,0 +1,45 @@
+"""The class that converters extend."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, ClassVar
+
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.schema import Schema
+
+
+class Converter:
+    """Turns keys, values or headers into bytes and back. One task uses an instance."""
+
+    settings: ClassVar[Sequence[Setting]] = ()
+    accepted: ClassVar[Sequence[str]] = ()
+    version: ClassVar[str | None] = None
+
+    def __init__(self, config: Config, part: str = "value") -> None:
+        """`part` is "key", "value" or "header"."""
+        self.config = config
+        self.part = part
+
+    def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
+        """The bytes for Kafka. Raises `DataError`."""
+        raise NotImplementedError
+
+    def decode(self, topic: str, data: bytes) -> tuple[Schema | None, Any]:
+        """Schema and value. Null never gets here. Raises `DataError`."""
+        raise NotImplementedError
+
+    def encode_many(
+        self, topic: str, schema: Schema | None, values: Sequence[Any]
+    ) -> Sequence[bytes | None]:
+        """`encode` for a column. After any error the worker tries the values one by one."""
+        encode = self.encode
+        return [encode(topic, schema, value) for value in values]
+
+    def decode_many(
+        self, topic: str, column: Sequence[bytes | None]
+    ) -> tuple[list[Schema | None], list[Any]]:
+        """`decode` for a column: the schemas and the values."""
+        decode = self.decode
+        pairs = [(None, None) if data is None else decode(topic, data) for data in column]
+        return [pair[0] for pair in pairs], [pair[1] for pair in pairs]

@@ -1,0 +1,53 @@
+"""Headers as text."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from barnabas.connect.converters.base import Converter
+from barnabas.connect.logical import float_text, text_of
+from barnabas.connect.schema import Schema
+
+_INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,17}")
+_FLOAT: Final = re.compile(r"-?[0-9]{1,17}\.[0-9]{1,20}(E-?[0-9]{1,3})?")
+
+
+def guess(text: str) -> tuple[Schema, Any]:
+    """A boolean or number if writing it gives the same text again: `007` stays text."""
+    if text in ("true", "false"):
+        return Schema.BOOLEAN, text == "true"
+    if _INTEGER.fullmatch(text):
+        return Schema.INT64, int(text)
+    if _FLOAT.fullmatch(text) and float_text(float(text)) == text:
+        return Schema.FLOAT64, float(text)
+    return Schema.STRING, text
+
+
+def _embedded(value: Any) -> str:
+    if isinstance(value, list | tuple):
+        return f"[{','.join(map(_embedded, value))}]"
+    if isinstance(value, dict):
+        return f"{{{','.join(f'{_embedded(k)}:{_embedded(v)}' for k, v in value.items())}}}"
+    if isinstance(value, str | bytes):
+        return '"' + text_of(value).replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return text_of(value)
+
+
+class SimpleHeaderConverter(Converter):
+    """Writes text. Reads booleans, numbers and text; bytes that are not UTF-8 stay bytes."""
+
+    def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
+        """See `Converter`."""
+        del topic, schema
+        if value is None:
+            return None
+        return (_embedded(value) if isinstance(value, list | dict) else text_of(value)).encode()
+
+    def decode(self, topic: str, data: bytes) -> tuple[Schema | None, Any]:
+        """See `Converter`."""
+        del topic
+        try:
+            return guess(data.decode())
+        except UnicodeDecodeError:
+            return Schema.BYTES, data

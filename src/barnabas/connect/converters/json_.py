@@ -1,0 +1,166 @@
+"""Kafka's JsonConverter: JSON, with or without the `schema` and `payload` envelope."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.converters.base import Converter
+from barnabas.connect.converters.json_data import (
+    JsonReader,
+    JsonWriter,
+    dumps,
+    has_decimal,
+    schema_from_json,
+    schema_to_json,
+)
+from barnabas.connect.converters.mapping import Convert, remember
+from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.schema import Schema
+
+_HEAD: Final = b'{"schema":'
+_PAYLOAD: Final = b',"payload":'
+_FLOATS: Final = json.JSONDecoder()
+_DECIMALS: Final = json.JSONDecoder(parse_float=Decimal)
+
+
+def loads(data: bytes, *, decimals: bool = False) -> Any:
+    """Parse JSON. Raises `DataError`."""
+    try:
+        return (_DECIMALS if decimals else _FLOATS).decode(data.decode("utf-8-sig"))
+    except (ValueError, RecursionError, ArithmeticError) as error:
+        if data[:1] == b"\0":
+            raise DataError(
+                "not JSON: it begins with a zero byte, as data written with a schema registry "
+                "does; try AvroConverter, ProtobufConverter or JsonSchemaConverter"
+            ) from None
+        raise DataError(f"not JSON: {error}") from None
+
+
+class _Envelope(NamedTuple):
+    """How to read the records that begin with `prefix`, without parsing their schema again."""
+
+    prefix: bytes
+    schema: Schema | None
+    scan: Callable[[str, int], tuple[Any, int]]
+    convert: Convert
+
+
+class JsonConverter(Converter):
+    """See the module."""
+
+    settings = (
+        Setting("schemas.enable", "boolean", True, "Put the schema in each record."),
+        Setting("schemas.cache.size", "int", 1000, "Accepted; 1000 schemas are cached."),
+        Setting("schema.content", "string", None, "A schema for reading JSON without envelope."),
+        Setting(
+            "decimal.format",
+            "string",
+            "BASE64",
+            "How decimals are written. Both forms are read.",
+            choices=("BASE64", "NUMERIC"),
+        ),
+        Setting("replace.null.with.default", "boolean", True, "Use a field's default for null."),
+    )
+
+    def __init__(self, config: Config, part: str = "value") -> None:
+        super().__init__(config, part)
+        defaults = config["replace.null.with.default"]
+        numeric = config["decimal.format"] == "NUMERIC"
+        self._enveloped: bool = config["schemas.enable"]
+        self._writer = JsonWriter(use_defaults=defaults, numeric_decimals=numeric)
+        self._reader = JsonReader(use_defaults=defaults)
+        self._prefixes: dict[Schema | None, bytes] = {}
+        self._envelopes: dict[bytes, _Envelope] = {}
+        self._last: _Envelope | None = None
+        self._fixed: Schema | None = None
+        if self._enveloped and config["schema.content"]:
+            try:
+                node = loads(config["schema.content"].encode(), decimals=True)
+                self._fixed = schema_from_json(node, self._reader)
+            except DataError as error:
+                raise ConfigError("schema.content", str(error)) from None
+        self._fixed_decimals = has_decimal(self._fixed)
+
+    def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
+        """See `Converter`."""
+        return self.encode_many(topic, schema, (value,))[0]
+
+    def encode_many(
+        self, topic: str, schema: Schema | None, values: Sequence[Any]
+    ) -> Sequence[bytes | None]:
+        """See `Converter`."""
+        del topic
+        head, tail = (self._prefix(schema), b"}") if self._enveloped else (b"", b"")
+        try:
+            if schema is None:
+                return [None if v is None else head + dumps(v).encode() + tail for v in values]
+            convert = self._writer(schema)
+            return [head + dumps(convert(value)).encode() + tail for value in values]
+        except UnicodeEncodeError:
+            raise DataError("the text has a lone surrogate, which UTF-8 can't hold") from None
+
+    def _prefix(self, schema: Schema | None) -> bytes:
+        prefix = self._prefixes.get(schema)
+        if prefix is None:
+            prefix = _HEAD + dumps(schema and schema_to_json(schema, self._writer)).encode()
+            prefix = remember(self._prefixes, schema, prefix + _PAYLOAD)
+        return prefix
+
+    def decode(self, topic: str, data: bytes) -> tuple[Schema | None, Any]:
+        """See `Converter`."""
+        del topic
+        if not self._enveloped:
+            return None, loads(data) if data else None
+        if self._fixed is not None:
+            node = loads(data, decimals=self._fixed_decimals)
+            return self._fixed, self._reader(self._fixed)(node)
+        known = self._last
+        if known is None or not data.startswith(known.prefix):
+            known = self._last = self._envelope(data)
+        if known is not None:
+            try:
+                text = data[len(known.prefix) :].decode()
+                payload, end = known.scan(text, 0)
+            except (ValueError, StopIteration, RecursionError, ArithmeticError):
+                pass  # the general way explains it
+            else:
+                if text[end:] == "}":
+                    return known.schema, known.convert(payload)
+        return self._decode_any(data)
+
+    def _envelope(self, data: bytes) -> _Envelope | None:
+        """The fast way for records laid out as this converter writes them."""
+        end = data.find(_PAYLOAD)
+        if end < 0 or not data.startswith(_HEAD):
+            return None
+        prefix = data[: end + len(_PAYLOAD)]
+        known = self._envelopes.get(prefix)
+        if known is None:
+            try:
+                schema = self._schema(loads(data[len(_HEAD) : end], decimals=True))
+            except DataError:
+                return None
+            decoder: Any = _DECIMALS if has_decimal(schema) else _FLOATS
+            convert = self._reader(schema) if schema else lambda value: value
+            known = _Envelope(prefix, schema, decoder.scan_once, convert)
+            remember(self._envelopes, prefix, known)
+        return known
+
+    def _schema(self, node: Any) -> Schema | None:
+        return None if node is None else schema_from_json(node, self._reader)
+
+    def _decode_any(self, data: bytes) -> tuple[Schema | None, Any]:
+        node = loads(data, decimals=True)
+        if not isinstance(node, dict) or node.keys() != {"schema", "payload"}:
+            raise DataError(
+                'JsonConverter expects an object with only "schema" and "payload"; '
+                f"for plain JSON set {self.part}.converter.schemas.enable=false"
+            )
+        schema = self._schema(node["schema"])
+        if schema is None:
+            return None, loads(data)["payload"]
+        return schema, self._reader(schema)(node["payload"])

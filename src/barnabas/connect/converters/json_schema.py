@@ -1,0 +1,196 @@
+"""JSON with a JSON Schema in a registry. Connect's types travel as `connect.*` keywords."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, Final
+
+from barnabas.connect.converters.json_ import loads
+from barnabas.connect.converters.json_data import JsonReader, JsonWriter, dumps, has_decimal
+from barnabas.connect.converters.mapping import Convert, mismatch
+from barnabas.connect.converters.registry import Decode, Encode, RegistryConverter
+from barnabas.connect.errors import DataError
+from barnabas.connect.schema import DECIMAL_NAME, INTEGER_BITS, TYPES, Schema
+from barnabas.serialization.registry import schemas
+
+_FROM_JSON: Final = {
+    "integer": "int64",
+    "number": "float64",
+    "boolean": "boolean",
+    "string": "string",
+}
+_TO_JSON: Final = {
+    **dict.fromkeys(INTEGER_BITS, "integer"),
+    "float32": "number",
+    "float64": "number",
+    "boolean": "boolean",
+    "string": "string",
+    "bytes": "string",
+}
+
+
+class _Untyped(Exception):
+    """The JSON Schema says something that Connect's schemas can't."""
+
+
+def _has_entries(schema: Schema) -> bool:
+    return schema.keys is not None and schema.keys.type != "string"
+
+
+class _Writer(JsonWriter):
+    def map(self, schema: Schema) -> Convert:
+        inner = super().map(schema)
+        if not _has_entries(schema):
+            return inner
+        return lambda value: [{"key": key, "value": item} for key, item in inner(value)]
+
+
+class _Reader(JsonReader):
+    def map(self, schema: Schema) -> Convert:
+        inner = super().map(schema)
+        if not _has_entries(schema):
+            return inner
+
+        def convert(value: Any) -> Any:
+            if not isinstance(value, list) or not all(isinstance(each, dict) for each in value):
+                raise mismatch("a list of entries", value)
+            return inner([[entry.get("key"), entry.get("value")] for entry in value])
+
+        return convert
+
+
+def _describe(schema: Schema) -> dict[str, Any]:
+    node: dict[str, Any]
+    if schema.type == "struct":
+        members = enumerate(schema.fields)
+        properties = {name: {**_describe(kind), "connect.index": i} for i, (name, kind) in members}
+        node = {"type": "object", "properties": properties}
+        if required := [name for name, kind in schema.fields if not kind.optional]:
+            node["required"] = required
+    elif schema.keys is not None and schema.values is not None:
+        if _has_entries(schema):
+            entry = Schema.struct({"key": schema.keys, "value": schema.values})
+            node = {"type": "array", "connect.type": "map", "items": _describe(entry)}
+        else:
+            values = _describe(schema.values)
+            node = {"type": "object", "connect.type": "map", "additionalProperties": values}
+    elif schema.values is not None:
+        node = {"type": "array", "items": _describe(schema.values)}
+    else:
+        node = {"type": "number" if schema.name == DECIMAL_NAME else _TO_JSON[schema.type]}
+        if schema.type not in ("string", "boolean"):
+            node["connect.type"] = schema.type
+    extras = {
+        "title": schema.name,
+        "description": schema.doc,
+        "connect.version": schema.version,
+        "connect.parameters": dict(schema.parameters) or None,
+    }
+    if schema.default is not None:
+        extras["default"] = _Writer(numeric_decimals=True)(schema)(schema.default)
+    node |= {key: value for key, value in extras.items() if value is not None}
+    return {"oneOf": [{"type": "null"}, node]} if schema.optional else node
+
+
+class _Interpreter:
+    """A JSON Schema as Connect's. `documents` are those it may refer to; "" is itself."""
+
+    def __init__(self, documents: Mapping[str, Any]) -> None:
+        self._documents = documents
+        self._open: set[tuple[str, str]] = set()
+
+    def schema(self, node: Any, document: str = "") -> Schema:
+        if not isinstance(node, dict):
+            raise _Untyped
+        if "$ref" in node:
+            return self._referred(node["$ref"], document)
+        kinds = node.get("type")
+        options = node.get("oneOf") or node.get("anyOf")
+        if isinstance(kinds, list):
+            options = [{**node, "type": kind} for kind in kinds]
+        if options:
+            others = [o for o in options if not isinstance(o, dict) or o.get("type") != "null"]
+            if len(others) != 1:
+                raise _Untyped
+            return self.schema(others[0], document).as_optional(len(options) > 1)
+        schema = self._plain(node, document).replace(
+            name=node.get("title"),
+            doc=node.get("description"),
+            version=node.get("connect.version"),
+            parameters=node.get("connect.parameters", {}),
+        )
+        if node.get("default") is None:
+            return schema
+        return schema.replace(default=_Reader().present(schema)(node["default"]))
+
+    def _referred(self, reference: str, document: str) -> Schema:
+        name, _, pointer = reference.partition("#")
+        place = (name or document, pointer)
+        if place in self._open or place[0] not in self._documents:
+            raise _Untyped
+        node = self._documents[place[0]]
+        for step in pointer.split("/")[1:]:
+            node = node.get(step) if isinstance(node, dict) else None
+        self._open.add(place)
+        schema = self.schema(node, place[0])
+        self._open.remove(place)
+        return schema
+
+    def _plain(self, node: dict[str, Any], document: str) -> Schema:
+        kind, own = node.get("type"), node.get("connect.type")
+        if kind == "array":
+            item = self.schema(node.get("items"), document)
+            if own == "map":
+                return Schema.map(item.by_name["key"], item.by_name["value"])
+            return Schema.array(item)
+        if kind == "object" and "properties" not in node:
+            values = self.schema(node.get("additionalProperties"), document)
+            return Schema.map(Schema.STRING, values)
+        if kind == "object":
+            fields = []
+            for name, member in node["properties"].items():
+                schema = self.schema(member, document)
+                optional = schema.optional or name not in node.get("required", ())
+                fields.append((member.get("connect.index", 0), name, schema.as_optional(optional)))
+            return Schema.struct(each[1:] for each in sorted(fields, key=lambda each: each[0]))
+        if kind in _FROM_JSON:
+            return Schema(own if own in TYPES[:9] else _FROM_JSON[kind])
+        if node.get("enum") and all(isinstance(each, str) for each in node["enum"]):
+            return Schema.STRING
+        raise _Untyped
+
+
+class JsonSchemaConverter(RegistryConverter):
+    """See the module. Data whose JSON Schema has unions or recursion is read without a schema."""
+
+    kind = schemas.JSON
+
+    def describe(self, schema: Schema) -> str:
+        """See `RegistryConverter`."""
+        return dumps(_describe(schema.as_optional(False)))
+
+    def _parse(self, registered: schemas.Schema) -> Schema | None:
+        used = self.registry.referenced(registered)
+        documents = {name: json.loads(each.schema.text) for name, each in used.items()}
+        documents[""] = json.loads(registered.text)
+        try:
+            return _Interpreter(documents).schema(documents[""])
+        except _Untyped:
+            return None
+
+    def encoder(self, registered: schemas.Schema) -> Encode:
+        """See `RegistryConverter`."""
+        schema = self._parse(registered)
+        if schema is None:
+            raise DataError("the registered JSON Schema has no equivalent among Connect's schemas")
+        convert = _Writer(numeric_decimals=True)(schema)
+        return lambda value: dumps(convert(value)).encode()
+
+    def decoder(self, registered: schemas.Schema) -> Decode:
+        """See `RegistryConverter`."""
+        schema = self._parse(registered)
+        if schema is None:
+            return lambda data: (None, loads(data))
+        convert, decimals = _Reader()(schema), has_decimal(schema)
+        return lambda data: (schema, convert(loads(data, decimals=decimals)))

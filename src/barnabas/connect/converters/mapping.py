@@ -1,0 +1,229 @@
+"""Checked translation between Connect's values and those of a format.
+
+A `Translator` compiles a schema into a function once. The function checks every type and range, so
+a value that doesn't fit its schema is a `DataError` that names the field. Messages never quote the
+value: they end up in logs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, Final, TypeAlias
+
+from barnabas.connect import logical
+from barnabas.connect.errors import DataError
+from barnabas.connect.schema import (
+    DATE_NAME,
+    DECIMAL_NAME,
+    INTEGER_BITS,
+    TIME_NAME,
+    TIMESTAMP_NAME,
+    Schema,
+)
+
+Convert: TypeAlias = Callable[[Any], Any]
+MAX_CACHED: Final = 1000
+_TEMPORAL: Final[dict[str | None, tuple[type, Convert, Convert]]] = {
+    DATE_NAME: (date, logical.to_days, logical.from_days),
+    TIME_NAME: (time, logical.to_time_ms, logical.from_time_ms),
+    TIMESTAMP_NAME: (datetime, logical.to_epoch_ms, logical.from_epoch_ms),
+}
+
+
+def remember(cache: dict[Any, Any], key: Any, value: Any) -> Any:
+    """Store `value` in a cache of bounded size and return it."""
+    if len(cache) >= MAX_CACHED:
+        del cache[next(iter(cache))]
+    cache[key] = value
+    return value
+
+
+def mismatch(wanted: str, value: Any) -> DataError:
+    """The error for a value of the wrong type."""
+    return DataError(
+        f"expected {wanted}, found {'null' if value is None else type(value).__name__}"
+    )
+
+
+def instance_of(kind: type, wanted: str) -> Convert:
+    """A function that lets only values of `kind` through."""
+
+    def convert(value: Any) -> Any:
+        if isinstance(value, kind):
+            return value
+        raise mismatch(wanted, value)
+
+    return convert
+
+
+def _integer(kind: str) -> Convert:
+    high = 1 << (INTEGER_BITS[kind] - 1)
+    low = -high
+
+    def convert(value: Any) -> Any:
+        if type(value) is not int:
+            if not isinstance(value, float | Decimal) or not low <= value < high or value % 1:
+                raise mismatch(kind, value)
+            value = int(value)
+        if low <= value < high:
+            return value
+        raise DataError(f"the number is out of range for {kind}")
+
+    return convert
+
+
+class Translator:
+    """What both directions share. Subclasses override the types that their format stores its way."""
+
+    def __init__(self, *, use_defaults: bool = True) -> None:
+        self._use_defaults = use_defaults
+        self._compiled: dict[Schema, Convert] = {}
+
+    def __call__(self, schema: Schema) -> Convert:
+        """The function for values of `schema`, None included."""
+        return self._compiled.get(schema) or remember(self._compiled, schema, self.nullable(schema))
+
+    def nullable(self, schema: Schema) -> Convert:
+        """`present`, with the rules for None."""
+        convert = self.present(schema)
+        if schema.default is not None and self._use_defaults:
+            default = self.default(schema, convert)
+            return lambda value: default if value is None else convert(value)
+        if schema.optional:
+            return lambda value: None if value is None else convert(value)
+        return convert
+
+    def default(self, schema: Schema, convert: Convert) -> Any:
+        """What stands for None."""
+        raise NotImplementedError
+
+    def present(self, schema: Schema) -> Convert:
+        """The function for values other than None."""
+        if schema.name == DECIMAL_NAME:
+            return self.decimal(logical.scale_of(schema))
+        if schema.name in _TEMPORAL:
+            return self.temporal(schema)
+        if schema.type in INTEGER_BITS:
+            return _integer(schema.type)
+        if schema.type in ("float32", "float64"):
+            return self.floating(schema)
+        if schema.type in ("string", "boolean"):
+            return instance_of(str if schema.type == "string" else bool, schema.type)
+        if schema.type == "bytes":
+            return self.binary()
+        return {"array": self.array, "map": self.map, "struct": self.struct}[schema.type](schema)
+
+    def decimal(self, scale: int) -> Convert:
+        """Decimals stay `Decimal`, at the schema's scale."""
+
+        def convert(value: Any) -> Decimal:
+            if type(value) not in (Decimal, int):
+                raise mismatch("Decimal", value)
+            return logical.scaled(logical.unscaled(Decimal(value), scale), scale)
+
+        return convert
+
+    def temporal(self, schema: Schema) -> Convert:
+        """Date, Time and Timestamp."""
+        raise NotImplementedError
+
+    def floating(self, schema: Schema) -> Convert:
+        """float32 and float64."""
+        narrow = schema.type == "float32"
+
+        def convert(value: Any) -> float:
+            if not isinstance(value, float | int | Decimal) or isinstance(value, bool):
+                raise mismatch(schema.type, value)
+            return logical.to_float32(float(value)) if narrow else float(value)
+
+        return convert
+
+    def binary(self) -> Convert:
+        """Bytes."""
+        return instance_of(bytes, "bytes")
+
+    def array(self, schema: Schema) -> Convert:
+        """Lists."""
+        assert schema.values is not None
+        item = self.nullable(schema.values)
+
+        def convert(value: Any) -> list[Any]:
+            if not isinstance(value, list | tuple):
+                raise mismatch("array", value)
+            return [item(each) for each in value]
+
+        return convert
+
+    def map(self, schema: Schema) -> Convert:
+        """Dicts."""
+        assert schema.keys is not None
+        assert schema.values is not None
+        key, item = self.nullable(schema.keys), self.nullable(schema.values)
+
+        def convert(value: Any) -> dict[Any, Any]:
+            if not isinstance(value, dict):
+                raise mismatch("map", value)
+            return {key(name): item(each) for name, each in value.items()}
+
+        return convert
+
+    def struct(self, schema: Schema) -> Convert:
+        """Dicts with the schema's fields, in its order."""
+        fields = [(name, self.nullable(kind)) for name, kind in schema.fields]
+
+        def convert(value: Any) -> dict[str, Any]:
+            if not isinstance(value, dict):
+                raise mismatch("struct", value)
+            get, made, name = value.get, {}, ""
+            try:
+                for name, field in fields:
+                    made[name] = field(get(name))
+            except DataError as error:
+                raise DataError(f"field {name!r}: {error}") from None
+            return made
+
+        return convert
+
+
+class Writer(Translator):
+    """From Connect's values to a format's. Times become their integers."""
+
+    def default(self, schema: Schema, convert: Convert) -> Any:
+        """See `Translator`."""
+        return convert(schema.default)
+
+    def temporal(self, schema: Schema) -> Convert:
+        """See `Translator`."""
+        kind, stored, _ = _TEMPORAL[schema.name]
+        check = instance_of(kind, kind.__name__)
+        return lambda value: stored(check(value))
+
+    def struct(self, schema: Schema) -> Convert:
+        """A field that the schema lacks would be lost, so it is an error."""
+        inner, names = super().struct(schema), schema.by_name.keys()
+
+        def convert(value: Any) -> Any:
+            made = inner(value)
+            if not value.keys() <= names:
+                extra = next(name for name in value if name not in names)
+                raise DataError(f"field {extra!r} is not in the schema")
+            return made
+
+        return convert
+
+
+class Reader(Translator):
+    """From a format's values to Connect's."""
+
+    def default(self, schema: Schema, convert: Convert) -> Any:
+        """See `Translator`."""
+        del convert
+        return schema.default
+
+    def temporal(self, schema: Schema) -> Convert:
+        """See `Translator`."""
+        kind, _, restored = _TEMPORAL[schema.name]
+        check = _integer("int64")
+        return lambda value: value if isinstance(value, kind) else restored(check(value))

@@ -1,0 +1,51 @@
+"""Errors that connectors, converters and transforms raise."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from importlib import import_module
+from typing import Any, NamedTuple
+
+
+class ConnectError(Exception):
+    """A failure whose message is complete: status and log show it without a traceback."""
+
+
+class RetriableError(ConnectError):
+    """The same call may succeed later. The worker repeats `poll` or `put` with back-off."""
+
+
+class DataError(ConnectError):
+    """One record is bad. `errors.tolerance` decides what happens to it."""
+
+
+class Problem(NamedTuple):
+    """What is wrong with one setting."""
+
+    setting: str
+    message: str
+
+
+class ConfigError(ConnectError):
+    """One or more settings are wrong."""
+
+    def __init__(self, setting: str, message: str, more: Iterable[Problem] = ()) -> None:
+        self.problems = [Problem(setting, message), *more]
+        super().__init__("\n".join(f"{name}: {text}" for name, text in self.problems))
+
+
+def raise_problems(problems: list[Problem]) -> None:
+    """Raise `ConfigError` unless the list is empty."""
+    if problems:
+        raise ConfigError(*problems[0], problems[1:])
+
+
+def require(module: str, extra: str) -> Any:
+    """Import an optional library. Raises `ConnectError` that says how to install it."""
+    try:
+        return import_module(module)
+    except ModuleNotFoundError as error:
+        from barnabas.extras import install_hint
+
+        hint = install_hint(extra)
+        raise ConnectError(f"{error.name or module} is not installed: {hint}") from None

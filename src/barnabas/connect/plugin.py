@@ -1,0 +1,38 @@
+"""An entry in the table of plugins."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Any
+
+from barnabas.connect.errors import ConnectError
+
+
+@dataclass(frozen=True, slots=True)
+class Plugin:
+    """`kind` is source, sink, converter, transformation or predicate. `name` is Java's class name
+    where there is one. `target` is the class, or the name of a module that has `attribute`."""
+
+    kind: str
+    name: str
+    target: Any
+    attribute: str = ""
+    aliases: Sequence[str] = ()
+
+    @property
+    def names(self) -> set[str]:
+        """The full name, the simple name with and without its suffix, and the aliases."""
+        simple = self.name.rpartition(".")[2]
+        short = simple.removesuffix("Connector").removesuffix("Converter")
+        return {self.name, simple, short or simple, *self.aliases}
+
+    def load(self) -> Any:
+        """The class. Raises `ConnectError` if a library that it needs is missing."""
+        if not isinstance(self.target, str):
+            return self.target
+        try:
+            return getattr(import_module(self.target), self.attribute)
+        except ImportError as error:
+            raise ConnectError(f"{self.name} can't be loaded: {error}") from error

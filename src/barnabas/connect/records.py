@@ -1,0 +1,142 @@
+"""Records, and batches of records that share a topic and schemas."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, replace
+from itertools import repeat
+from typing import Any, TypeAlias
+
+from barnabas.connect.schema import Schema
+
+TopicPartition: TypeAlias = tuple[str, int]
+Headers: TypeAlias = Sequence[tuple[str, Any]]
+Position: TypeAlias = Mapping[str, Any]
+"""A source partition or source offset: a flat dict of strings, numbers, booleans and None."""
+
+
+@dataclass(slots=True)
+class Record:
+    """One record. A transform may assign to its attributes, or return `replace(...)`."""
+
+    topic: str
+    value: Any
+    key: Any = None
+    value_schema: Schema | None = None
+    key_schema: Schema | None = None
+    headers: Headers = ()
+    timestamp: int | None = None
+    """Milliseconds since the epoch."""
+    partition: int | None = None
+    offset: int | None = None
+    """Sinks: the record's offset in `origin`."""
+    origin: TopicPartition | None = None
+    """Sinks: where the record was read, whatever transforms did to `topic`."""
+    source_partition: Position | None = None
+    """Sources: which file, table or stream it comes from."""
+    source_offset: Position | None = None
+    """Sources: where to go on once it is written."""
+
+    def replace(self, **changes: Any) -> Record:
+        """A copy with other attributes."""
+        return replace(self, **changes)
+
+
+@dataclass(slots=True)
+class Batch:
+    """Records as columns of equal length. Iterating gives a `Record` for each.
+
+    A column that is None is empty for all records. The other attributes are those of `Record`;
+    `source_offset` is the position after the last record. A source may return a batch without
+    values to move its offset.
+    """
+
+    topic: str
+    values: Sequence[Any]
+    _: KW_ONLY
+    keys: Sequence[Any] | None = None
+    value_schema: Schema | None = None
+    key_schema: Schema | None = None
+    headers: Sequence[Headers] | None = None
+    timestamps: Sequence[int | None] | None = None
+    partition: int | None = None
+    offsets: Sequence[int] = ()
+    origin: TopicPartition | None = None
+    source_partition: Position | None = None
+    source_offset: Position | None = None
+
+    def __post_init__(self) -> None:
+        if isinstance(self.values, str | bytes | dict):
+            raise TypeError("a Batch takes a list of values; use Record for a single one")
+        for name in ("keys", "headers", "timestamps"):
+            column = getattr(self, name)
+            if column is not None and len(column) != len(self.values):
+                raise ValueError(f"the batch has {len(self.values)} values, {len(column)} {name}")
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __iter__(self) -> Iterator[Record]:
+        return map(
+            Record,
+            repeat(self.topic),
+            self.values,
+            self.keys or repeat(None),
+            repeat(self.value_schema),
+            repeat(self.key_schema),
+            self.headers or repeat(()),
+            self.timestamps or repeat(None),
+            repeat(self.partition),
+            self.offsets or repeat(None),
+            repeat(self.origin),
+        )
+
+
+def batched(records: Iterable[Record], *, merge_nulls: bool = False) -> list[Batch]:
+    """Consecutive records with the same topic, partitions and schemas as batches, in order.
+
+    With `merge_nulls` a null key or value without a schema joins the batch before it.
+    """
+    runs: list[list[Record]] = []
+    first: Record | None = None
+    for record in records:
+        if (
+            first is not None
+            and record.topic == first.topic
+            and record.partition == first.partition
+            and record.origin == first.origin
+            and record.source_partition == first.source_partition
+            and _fits(first.value_schema, record.value_schema, record.value, merge_nulls)
+            and _fits(first.key_schema, record.key_schema, record.key, merge_nulls)
+        ):
+            runs[-1].append(record)
+        else:
+            first = record
+            runs.append([record])
+    return [_batch(run) for run in runs]
+
+
+def _fits(wanted: Schema | None, schema: Schema | None, value: Any, merge_nulls: bool) -> bool:
+    return schema is wanted or schema == wanted or (merge_nulls and schema is value is None)
+
+
+def _batch(run: list[Record]) -> Batch:
+    first = run[0]
+    keys = [record.key for record in run]
+    timestamps = [record.timestamp for record in run]
+    headers = [record.headers for record in run]
+    positions = (each.source_offset for each in reversed(run) if each.source_offset is not None)
+    return Batch(
+        first.topic,
+        [record.value for record in run],
+        keys=None if keys.count(None) == len(run) else keys,
+        value_schema=first.value_schema,
+        key_schema=first.key_schema,
+        headers=headers if any(headers) else None,
+        timestamps=None if timestamps.count(None) == len(run) else timestamps,
+        partition=first.partition,
+        offsets=[record.offset for record in run if record.offset is not None],
+        origin=first.origin,
+        source_partition=first.source_partition,
+        source_offset=next(positions, None),
+    )

@@ -1,0 +1,1 @@
+"""Kafka Connect's REST API. The server needs the extra `connect`; the client does not."""

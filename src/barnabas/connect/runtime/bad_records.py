@@ -1,0 +1,179 @@
+"""What `errors.*` asks for when a record is bad: retries, a log line, a dead letter, or failure."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from barnabas.client.admin.errors import AdminError
+from barnabas.client.errors import ClientError, RecordTooLarge
+from barnabas.connect.connector import Context
+from barnabas.connect.converters.json_data import dumps
+from barnabas.connect.errors import ConnectError, DataError, RetriableError
+from barnabas.connect.records import Record
+from barnabas.connect.runtime.connector_config import DEAD_LETTER_TOPIC, ConnectorSpec
+from barnabas.connect.runtime.pipeline import Failure
+from barnabas.connect.runtime.topics import create_topic
+from barnabas.host.clock import monotonic_ms
+from barnabas.sync import Producer
+from barnabas.wire.errors import KafkaError
+
+PREFIX: Final = "__connect.errors."
+FIRST_RETRY_MS: Final = 300
+MAX_LETTER_BYTES: Final = 16 << 20
+_log = logging.getLogger("barnabas.connect")
+
+
+def is_passing(error: BaseException) -> bool:
+    """Whether an error of our Kafka clients may be gone after a restart."""
+    if type(error) is ConnectError and error.__cause__ is not None:
+        return is_passing(error.__cause__)
+    if isinstance(error, AdminError):
+        return all(map(is_passing, error.failures.values()))
+    if isinstance(error, KafkaError):
+        return bool(error.code.retriable)
+    return isinstance(error, ClientError) and not isinstance(error, RecordTooLarge)
+
+
+def _class_name(value: object) -> str:
+    kind = type(value)
+    return f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+
+
+def _as_bytes(value: Any) -> bytes | None:
+    """A source's bad record was never converted, so its dead letter holds text or JSON."""
+    if value is None or isinstance(value, bytes):
+        return value
+    with suppress(DataError, RecursionError):
+        value = value if isinstance(value, str) else dumps(value)
+    return str(value).encode(errors="backslashreplace")
+
+
+class BadRecords:
+    """The error handling of one task."""
+
+    def __init__(self, spec: ConnectorSpec, context: Context, counted: Callable[[], int]) -> None:
+        """`counted` is called for each bad record and returns how many there have been."""
+        self._spec, self._config, self._context, self._counted = spec, spec.config, context, counted
+        self._secrets = spec.worker.secrets
+        self._producer: Producer[Any, Any] | None = None
+        self._letters: deque[Any] = deque()
+        self._lost: Exception | None = None
+        self.tolerant: bool = spec.config["errors.tolerance"] == "all"
+
+    def recover(self, record: Record, failure: Failure, again: Callable[[], Any]) -> Any:
+        """See `pipeline.Recover`."""
+        timeout, delay = self._config["errors.retry.timeout"], FIRST_RETRY_MS
+        deadline = monotonic_ms() + timeout
+        while isinstance(failure.error, RetriableError):
+            if timeout == 0:
+                raise failure.error  # not the record's fault: the task restarts
+            if timeout > 0 and monotonic_ms() >= deadline:
+                break
+            if self._context.wait(min(delay, self._config["errors.retry.delay.max.ms"]) / 1000):
+                raise failure.error
+            delay *= 2
+            try:
+                return again()
+            except Failure as next_failure:
+                failure = next_failure
+        if type(failure.error) is ConnectError:
+            raise failure.error
+        self.handle(record, failure)
+        return None
+
+    def handle(self, record: Record, failure: Failure) -> None:
+        """Write the dead letter, then log the record or, without tolerance, raise `DataError`."""
+        count, error = self._counted(), failure.error
+        reason = (
+            str(error) if isinstance(error, ConnectError) else f"{type(error).__name__}: {error}"
+        )
+        place = f"a record for {record.topic}"
+        if record.origin is not None:
+            place = f"{record.origin[0]}-{record.origin[1]} at offset {record.offset}"
+        text = self._secrets.redact(f"{failure.stage} failed on {place}: {reason}")
+        topic = self._config[DEAD_LETTER_TOPIC]
+        if topic:
+            self._write(topic, record, failure)
+        if not self.tolerant:
+            self.flush()
+            raise DataError(
+                f"{text}\nTo go on past bad records set errors.tolerance=all, and "
+                f"{DEAD_LETTER_TOPIC} to keep them."
+            )
+        if self._config["errors.log.enable"] or count <= 10 or count % 1000 == 0:
+            if self._config["errors.log.include.messages"]:
+                text += self._secrets.redact(f"; key={record.key!r} value={record.value!r}")[:2000]
+            fate = f"sent to {topic}" if topic else "skipped"
+            _log.warning("%s: bad record %d %s: %s", self._spec.name, count, fate, text)
+
+    def _write(self, topic: str, record: Record, failure: Failure) -> None:
+        headers = [(name, _as_bytes(value)) for name, value in record.headers]
+        if self._config["errors.deadletterqueue.context.headers.enable"]:
+            headers = [each for each in headers if not each[0].startswith(PREFIX)]
+            headers += self._context_headers(record, failure)
+        try:
+            producer = self._producer or self._open(topic)
+            self._letters.append(
+                producer.send(
+                    topic,
+                    _as_bytes(record.value),
+                    key=_as_bytes(record.key),
+                    timestamp_ms=record.timestamp if (record.timestamp or -1) >= 0 else None,
+                    headers=headers,
+                )
+            )
+        except Exception as error:
+            self._lost = error
+        self._collect(wait=len(self._letters) > 1000)
+
+    def _context_headers(self, record: Record, failure: Failure) -> list[tuple[str, bytes]]:
+        topic, partition = record.origin or (record.topic, record.partition)
+        facts = {
+            "topic": topic,
+            "partition": partition,
+            "offset": record.offset,
+            "connector.name": self._spec.name,
+            "task.id": self._context.task_id,
+            "stage": failure.stage,
+            "class.name": _class_name(failure.plugin),
+            "exception.class.name": _class_name(failure.error),
+            "exception.message": self._secrets.redact(str(failure.error))[:1024],
+            "exception.stacktrace": self._secrets.describe(failure.error)[:4096],
+        }
+        known = ((name, value) for name, value in facts.items() if value is not None)
+        return [(PREFIX + name, str(value).encode(errors="replace")) for name, value in known]
+
+    def _open(self, topic: str) -> Producer[Any, Any]:
+        """The topic takes large records: a dead letter is larger than the record it holds."""
+        factor = self._config["errors.deadletterqueue.topic.replication.factor"]
+        configs = {"max.message.bytes": str(MAX_LETTER_BYTES)}
+        create_topic(self._spec.client_settings("admin"), topic, 1, factor, configs)
+        settings = self._spec.client_settings("producer") | {
+            "client.id": f"connector-dlq-producer-{self._spec.name}-{self._context.task_id}",
+            "acks": "all",
+            "max.request.size": str(MAX_LETTER_BYTES),
+        }
+        settings.pop("transactional.id", None)
+        self._producer = Producer(settings)
+        return self._producer
+
+    def flush(self) -> None:
+        """Call before every commit. Raises if any dead letter was not written, now or earlier."""
+        self._collect(wait=True)
+
+    def _collect(self, *, wait: bool) -> None:
+        while self._lost is None and self._letters and (wait or self._letters[0].done()):
+            self._lost = self._letters.popleft().exception()
+        if self._lost is not None:
+            topic = self._config[DEAD_LETTER_TOPIC]
+            message = f"a dead letter could not be written to {topic}: {self._lost}"
+            raise ConnectError(message) from self._lost
+
+    def close(self) -> None:
+        """Disconnect."""
+        if self._producer is not None:
+            self._producer.close(flush=False)

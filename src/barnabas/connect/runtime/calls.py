@@ -1,0 +1,74 @@
+"""Calls a connector's methods from a thread that may block, whether they are plain or async."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future, wait
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from barnabas.host.background import LoopThread
+
+T = TypeVar("T")
+
+
+class Caller:
+    """Async methods run on one event loop, which keeps running between calls."""
+
+    def __init__(self) -> None:
+        self._thread: LoopThread | None = None
+
+    def __enter__(self) -> Caller:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._thread is not None:
+            self._thread.call(_cancel_others())
+            self._thread.stop()
+
+    def __call__(self, method: Any, *arguments: Any, until: threading.Event | None = None) -> Any:
+        """The method's result. An async one is cancelled, and gives None, once `until` is set."""
+        result = method(*arguments)
+        if not inspect.isawaitable(result):
+            return result
+        if self._thread is None:
+            self._thread = LoopThread("barnabas-connect-loop")
+        future = asyncio.run_coroutine_threadsafe(_awaited(result), self._thread.loop)
+        while until is not None and not wait([future], 0.1).done:
+            if until.is_set() and future.cancel():
+                return None
+        return future.result()
+
+
+async def _awaited(result: Awaitable[T]) -> T:
+    return await result
+
+
+async def _cancel_others() -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    if others:
+        await asyncio.wait(others, timeout=1)
+
+
+async def in_thread(function: Callable[[], T]) -> T:
+    """As `asyncio.to_thread`, but a plugin that hangs holds up neither a pool nor the exit."""
+    future: Future[T] = Future()
+
+    def run() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                result = function()
+            except Exception as error:
+                with suppress(RuntimeError):  # the loop is closed
+                    future.set_exception(error)
+            else:
+                with suppress(RuntimeError):
+                    future.set_result(result)
+
+    threading.Thread(target=run, name="barnabas-connect-call", daemon=True).start()
+    return await asyncio.wrap_future(future)

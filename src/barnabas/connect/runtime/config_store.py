@@ -1,0 +1,184 @@
+"""The config topic in Kafka's format: its records, and the state that they add up to."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from barnabas.connect.config import as_text
+from barnabas.connect.runtime.logs import Entry, to_json
+
+STARTED: Final = "STARTED"
+CONNECTOR: Final = -1
+
+
+class Work(NamedTuple):
+    """A connector (`task` is -1) or one of its tasks."""
+
+    connector: str
+    task: int = CONNECTOR
+
+
+@dataclass
+class Stored:
+    """What the topic says about one connector name."""
+
+    config: dict[str, str] | None = None
+    config_offset: int = -1
+    target: str = STARTED
+    tasks: list[dict[str, str]] = field(default_factory=list)
+    tasks_offset: int = -1
+    """The offset of the commit record: the generation of the task configs."""
+    uncommitted: dict[int, dict[str, str]] = field(default_factory=dict)
+    fenced_count: int | None = None
+    """How many tasks may have producers that are not fenced."""
+    fenced_offset: int = -1
+
+    @property
+    def needs_fencing(self) -> bool:
+        """Whether there are task configs newer than the last round of fencing."""
+        return self.fenced_offset < self.tasks_offset
+
+
+class ConfigState:
+    """A fold over the config topic."""
+
+    def __init__(self) -> None:
+        self.offset = -1
+        self.session_key: tuple[bytes, int] | None = None
+        """The key that signs requests between workers, and when it was made."""
+        self._names: dict[str, Stored] = {}
+        self.on_change: Callable[[], None] = lambda: None
+        self.on_restart: Callable[[str, bool, bool], None] = lambda *_: None
+        self.on_log_level: Callable[[str, str], object] = lambda *_: None
+
+    def get(self, name: str) -> Stored | None:
+        """A connector that exists."""
+        stored = self._names.get(name)
+        return stored if stored is not None and stored.config is not None else None
+
+    def names(self) -> list[str]:
+        """The connectors that exist."""
+        return [name for name, stored in self._names.items() if stored.config is not None]
+
+    def work(self) -> set[Work]:
+        """Everything that needs a worker."""
+        counts = ((name, len(self._names[name].tasks)) for name in self.names())
+        return {Work(name, task) for name, count in counts for task in range(CONNECTOR, count)}
+
+    def apply(self, key: bytes, data: bytes | None, offset: int) -> None:
+        """See `logs.Apply`."""
+        self.offset = offset + 1
+        text, value = key.decode(), None if data is None else json.loads(data)
+        handlers: dict[str, Callable[[str, Any], None]] = {
+            "connector-": self._connector,
+            "target-state-": self._target,
+            "tasks-fencing-": self._fencing,
+            "task-": self._task,
+            "commit-": self._commit,
+            "restart-connector-": self._restart,
+            "logger-cluster-": self._log_level,
+            "session-key": self._session_key,
+        }
+        for prefix, handler in handlers.items():
+            if text.startswith(prefix):
+                if value is not None or prefix in ("connector-", "target-state-"):
+                    handler(text[len(prefix) :], value)
+                break
+        self.on_change()
+
+    def _of(self, name: str) -> Stored:
+        return self._names.setdefault(name, Stored())
+
+    def _connector(self, name: str, value: Any) -> None:
+        stored = self._of(name)
+        if value is None:
+            self._names[name] = Stored(fenced_count=stored.fenced_count)
+        else:
+            stored.config, stored.config_offset = _properties(value), self.offset
+
+    def _target(self, name: str, value: Any) -> None:
+        self._of(name).target = (
+            STARTED if value is None else value.get("state.v2") or value["state"]
+        )
+
+    def _fencing(self, name: str, value: Any) -> None:
+        stored = self._of(name)
+        stored.fenced_count, stored.fenced_offset = int(value["task-count"]), self.offset
+
+    def _task(self, name: str, value: Any) -> None:
+        connector, _, number = name.rpartition("-")
+        self._of(connector).uncommitted[int(number)] = _properties(value)
+
+    def _commit(self, name: str, value: Any) -> None:
+        """If compaction took one of the task records there are no tasks; the connector makes new."""
+        stored, numbers = self._of(name), range(min(int(value["tasks"]), 100_000))
+        complete = all(number in stored.uncommitted for number in numbers)
+        stored.tasks = [stored.uncommitted[number] for number in numbers] if complete else []
+        stored.tasks_offset, stored.uncommitted = self.offset, {}
+
+    def _restart(self, name: str, value: Any) -> None:
+        self.on_restart(name, bool(value.get("include-tasks")), bool(value.get("only-failed")))
+
+    def _log_level(self, name: str, value: Any) -> None:
+        self.on_log_level(name, value["level"])
+
+    def _session_key(self, _name: str, value: Any) -> None:
+        self.session_key = base64.b64decode(value["key"]), int(value["creation-timestamp"])
+
+
+def _properties(value: Any) -> dict[str, str]:
+    return {key: as_text(text) for key, text in value["properties"].items() if text is not None}
+
+
+def _entry(key: str, value: object) -> Entry:
+    return key.encode(), None if value is None else to_json(value)
+
+
+def connector_record(name: str, config: Mapping[str, str]) -> Entry:
+    """Creates or changes a connector."""
+    return _entry(f"connector-{name}", {"properties": config})
+
+
+def deletion_records(name: str) -> list[Entry]:
+    """Delete a connector."""
+    return [_entry(f"connector-{name}", None), _entry(f"target-state-{name}", None)]
+
+
+def target_record(name: str, target: str) -> Entry:
+    """STARTED, PAUSED or STOPPED. Older workers know only the first two."""
+    old = "PAUSED" if target == "STOPPED" else target
+    return _entry(f"target-state-{name}", {"state": old, "state.v2": target})
+
+
+def task_records(name: str, configs: Sequence[Mapping[str, str]]) -> list[Entry]:
+    """Replace a connector's tasks."""
+    tasks = [_entry(f"task-{name}-{i}", {"properties": each}) for i, each in enumerate(configs)]
+    return [*tasks, _entry(f"commit-{name}", {"tasks": len(configs)})]
+
+
+def fencing_record(name: str, count: int) -> Entry:
+    """The producers of earlier tasks are fenced; `count` tasks may start."""
+    return _entry(f"tasks-fencing-{name}", {"task-count": count})
+
+
+def restart_record(name: str, include_tasks: bool, only_failed: bool) -> Entry:
+    """Asks every worker to restart its part of a connector."""
+    value = {"include-tasks": include_tasks, "only-failed": only_failed}
+    return _entry(f"restart-connector-{name}", value)
+
+
+def log_level_record(logger: str, level: str) -> Entry:
+    """Sets a log level on every worker."""
+    return _entry(f"logger-cluster-{logger}", {"level": level})
+
+
+def session_key_record(key: bytes, now_ms: int) -> Entry:
+    """A new key for signatures."""
+    text = base64.b64encode(key).decode()
+    return _entry(
+        "session-key", {"key": text, "algorithm": "HmacSHA256", "creation-timestamp": now_ms}
+    )

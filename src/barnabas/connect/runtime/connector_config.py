@@ -1,0 +1,350 @@
+"""A connector's config: the settings that all connectors have, validation, and what it builds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from barnabas.connect.config import Config, Setting, parse, prefixed, suggestion, unknown_keys
+from barnabas.connect.connector import Context
+from barnabas.connect.converters.base import Converter
+from barnabas.connect.errors import ConfigError, ConnectError, Problem, raise_problems
+from barnabas.connect.patterns import compile_pattern
+from barnabas.connect.plugin import Plugin
+from barnabas.connect.plugins import CONNECTORS, Plugins
+from barnabas.connect.runtime.calls import Caller
+from barnabas.connect.runtime.pipeline import Step
+from barnabas.connect.runtime.worker_config import ROLES, WorkerConfig, client_problem
+
+PARTS: Final = ("key", "value", "header")
+DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
+_TOPIC: Final = re.compile(r"[A-Za-z0-9._-]{1,249}")
+_PRINCIPAL: Final = ("security.protocol", "sasl.jaas.config", "sasl.mechanism")
+_TUNING: Final = (
+    *("acks", "auto.offset.reset", "batch.size", "buffer.memory", "client.id", "client.rack"),
+    *("compression.*", "enable.idempotence", "fetch.*", "group.*", "isolation.level", "max.*"),
+    *("partition.assignment.strategy", "partitioner*", "prefetch.bytes", "retries", "*.ms"),
+)
+"""The default allowlist: nothing that names a server, a file, a class or credentials."""
+
+
+def _check_name(name: str) -> None:
+    if not name.isprintable() or len(name) > 200:
+        raise ValueError("must have at most 200 characters, and no control characters")
+
+
+def _check_topics(names: Sequence[str] | str) -> None:
+    for name in [names] if isinstance(names, str) else names:
+        if name and not _TOPIC.fullmatch(name):
+            raise ValueError(f"{name!r} is not a topic name: use letters, digits, '.', '_' and '-'")
+
+
+def _grouped(group: str, *settings: Setting) -> tuple[Setting, ...]:
+    return tuple(replace(each, group=group) for each in settings)
+
+
+COMMON: Final = (
+    *_grouped(
+        "Common",
+        Setting("name", doc="A name that is unique in the cluster.", check=_check_name),
+        Setting("connector.class", doc="The name or alias of an installed connector."),
+        Setting("tasks.max", "int", 1, "The most tasks to run.", minimum=1, maximum=10_000),
+        Setting("tasks.max.enforce", "boolean", True, "Fail a connector that wants more tasks."),
+        *(Setting(f"{p}.converter", "class", None, f"The converter for {p}s.") for p in PARTS),
+        Setting("config.action.reload", "string", "restart", choices=("none", "restart")),
+    ),
+    Setting("transforms", "list", (), "Aliases of the transforms, in order.", group="Transforms"),
+    Setting("predicates", "list", (), "Aliases of the predicates.", group="Predicates"),
+    *_grouped(
+        "Error Handling",
+        Setting("errors.retry.timeout", "long", 0, "How long a step is retried; -1 for ever."),
+        Setting("errors.retry.delay.max.ms", "long", 60_000, "The longest wait between retries."),
+        Setting(
+            "errors.tolerance", "string", "none", "all skips bad records.", choices=("none", "all")
+        ),
+        Setting("errors.log.enable", "boolean", False, "Log every bad record, not only a sample."),
+        Setting("errors.log.include.messages", "boolean", False, "Log the content of bad records."),
+        Setting(DEAD_LETTER_TOPIC, "string", "", "Where bad records go.", check=_check_topics),
+        Setting("errors.deadletterqueue.topic.replication.factor", "short", None, "Up to 3."),
+        Setting(
+            "errors.deadletterqueue.context.headers.enable", "boolean", True, "Add the reason."
+        ),
+        Setting("errors.restart.max.attempts", "int", -1, "Restarts in a row; -1 for no limit."),
+        Setting("errors.restart.backoff.ms", "long", 1000, "The first wait.", minimum=1),
+        Setting("errors.restart.backoff.max.ms", "long", 60_000, "The longest wait.", minimum=1),
+    ),
+)
+BY_KIND: Final = {
+    "sink": _grouped(
+        "Common",
+        Setting("topics", "list", (), "The topics to read.", check=_check_topics),
+        Setting("topics.regex", "regex", None, "Read all topics whose whole name matches."),
+    ),
+    "source": (
+        Setting(
+            "topic.creation.groups", "list", (), "Rules for new topics.", group="Topic Creation"
+        ),
+        *_grouped(
+            "Exactly Once Support",
+            Setting("exactly.once.support", default="requested", choices=("requested", "required")),
+            Setting(
+                "transaction.boundary", default="poll", choices=("poll", "interval", "connector")
+            ),
+            Setting("transaction.boundary.interval.ms", "long", None, minimum=0),
+        ),
+        Setting("offsets.storage.topic", default=None, check=_check_topics, group="offsets.topic"),
+    ),
+}
+_ACCEPTED: Final = (
+    *(f"{role}.override.*" for role in ROLES),
+    *(f"{part}.converter.*" for part in PARTS),
+    *("transforms.*", "predicates.*", "topic.creation.*", "task.class", "connector.plugin.version"),
+)
+
+
+@dataclass
+class ConnectorSpec:
+    """A config with its secrets resolved and its plugins made. Each task has its own."""
+
+    worker: WorkerConfig
+    raw: Mapping[str, str]
+    """As the user wrote it."""
+    problems: list[Problem] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    definitions: list[Setting] = field(default_factory=list)
+    plugin: Plugin | None = None
+    cls: Any = None
+    config: Config = field(default_factory=lambda: Config({}, {}))
+    converters: dict[str, Converter] = field(default_factory=dict)
+    steps: list[Step] = field(default_factory=list)
+
+    @property
+    def name(self) -> str:
+        """The connector's name."""
+        return str(self.config["name"])
+
+    @property
+    def kind(self) -> str:
+        """source, sink or unknown."""
+        return self.plugin.kind if self.plugin else "unknown"
+
+    def client_settings(self, role: str) -> dict[str, str]:
+        """The worker's settings for a client, with the connector's overrides."""
+        return self.worker.client(role) | self.config.prefixed(f"{role}.override.")
+
+    @property
+    def sink_group(self) -> str:
+        """A sink's consumer group."""
+        return self.client_settings("consumer").get("group.id", f"connect-{self.name}")
+
+    def context(self) -> Context:
+        """For the connector's class methods."""
+        return Context(self.name, access=self.worker.access, client_settings=self.client_settings)
+
+    def checked(self) -> ConnectorSpec:
+        """Itself. Raises `ConfigError` if it has problems."""
+        raise_problems(self.problems)
+        return self
+
+
+def load(
+    raw: Mapping[str, str], worker: WorkerConfig, plugins: Plugins, *, validate: bool = False
+) -> ConnectorSpec:
+    """Read a config. Problems are collected, not raised. May block.
+
+    With `validate` it also looks for misspelled keys and runs the connector's own checks.
+    """
+    spec = ConnectorSpec(worker, raw)
+    _Loader(spec, plugins).load(validate)
+    redact = worker.secrets.redact
+    spec.problems = [Problem(name, redact(text)) for name, text in dict.fromkeys(spec.problems)]
+    return spec
+
+
+class _Loader:
+    def __init__(self, spec: ConnectorSpec, plugins: Plugins) -> None:
+        self._spec, self._plugins, self._worker = spec, plugins, spec.worker
+        self._raw, spec.problems = spec.worker.secrets.resolve(spec.raw)
+        self._strict = False
+
+    def _problem(self, name: str, text: object) -> None:
+        self._spec.problems.append(Problem(name, str(text)))
+
+    def load(self, validate: bool) -> None:
+        spec, self._strict = self._spec, validate
+        spec.definitions += COMMON
+        if self._raw.get("connector.class", "").strip():
+            try:
+                spec.plugin = self._plugins.find(self._raw["connector.class"], *CONNECTORS)
+                spec.cls = spec.plugin.load()
+            except ConnectError as error:
+                self._problem("connector.class", error)
+        if spec.cls is None:
+            spec.config, problems = parse(COMMON, self._raw)
+            spec.problems += problems
+            return
+        own = {each.name for each in spec.cls.settings}
+        shared = [each for each in (*COMMON, *BY_KIND[spec.kind]) if each.name not in own]
+        spec.definitions[:] = [*shared, *spec.cls.settings]
+        spec.config = self._config(
+            spec.definitions, self._raw, "", (*_ACCEPTED, *spec.cls.accepted)
+        )
+        for part in PARTS:
+            self._converter(part)
+        self._transforms()
+        self._overrides()
+        if not spec.problems:
+            (self._check_sink if spec.kind == "sink" else self._check_source)()
+        if validate and not spec.problems:
+            self._own_checks()
+
+    def _config(
+        self, settings: Sequence[Setting], raw: Mapping[str, str], prefix: str, accepted: Any
+    ) -> Config:
+        config, problems = parse(settings, raw)
+        if self._strict:
+            misspelled, unknown = unknown_keys(settings, raw, accepted)
+            problems += misspelled
+            self._spec.unknown += [prefix + key for key in unknown if prefix + key in self._raw]
+        self._spec.problems += [Problem(prefix + name, text) for name, text in problems]
+        for setting in settings:
+            value = config[setting.name]
+            try:
+                if setting.type == "password":
+                    self._worker.secrets.hide(value)
+                elif value and setting.type in ("path", "command"):
+                    getattr(self._worker.access, setting.type)(value)
+            except ConnectError as error:
+                self._problem(prefix + setting.name, error)
+        return config
+
+    def _make(self, key: str, name: str, kind: str, raw: Mapping[str, str], *arguments: str) -> Any:
+        """An instance of the plugin that the setting `key` names; None after a problem."""
+        prefix, before = key.removesuffix(".type") + ".", len(self._spec.problems)
+        try:
+            cls = self._plugins.find(name, kind).load()
+            accepted = (*cls.accepted, "type", "predicate", "negate", "plugin.version")
+            if kind == "converter":  # workers commonly set it for any converter
+                accepted = (*accepted, "schemas.enable")
+            else:
+                self._spec.definitions += [replace(s, name=prefix + s.name) for s in cls.settings]
+            config = self._config(cls.settings, raw, prefix, accepted)
+            return cls(config, *arguments) if len(self._spec.problems) == before else None
+        except ConfigError as error:
+            self._spec.problems += [Problem(prefix + name, text) for name, text in error.problems]
+        except Exception as error:
+            self._problem(key, error)
+        return None
+
+    def _converter(self, part: str) -> None:
+        key = f"{part}.converter"
+        name, raw = self._spec.config[key], prefixed(self._raw, f"{key}.")
+        if name is None:
+            default = "SimpleHeaderConverter" if part == "header" else None
+            if part == "header" and self._spec.cls.default_converter == "ByteArrayConverter":
+                default = None
+            name = self._worker[key] or default or self._spec.cls.default_converter
+            # The worker's credentials must not travel to a server of the connector's choice.
+            if not any(each.endswith("url") for each in raw):
+                raw = prefixed(self._worker.raw, f"{key}.") | raw
+        self._spec.converters[part] = self._make(key, name, "converter", raw, part)
+
+    def _chain(self, what: str, kind: str) -> dict[str, Any]:
+        """The transforms or the predicates, by alias."""
+        aliases, made = self._spec.config[what] or (), {}
+        if len(set(aliases)) < len(aliases):
+            self._problem(what, "an alias appears twice")
+        for alias in aliases:
+            key, raw = f"{what}.{alias}.type", prefixed(self._raw, f"{what}.{alias}.")
+            self._spec.definitions.append(Setting(key, "class", doc=f"The {kind}'s name."))
+            if "type" not in raw:
+                self._problem(key, f"is required.{suggestion(key, self._raw)}")
+            made[alias] = self._make(key, raw["type"], kind, raw) if "type" in raw else None
+        listed = tuple(f"{what}.{alias}." for alias in aliases)
+        self._spec.unknown += [
+            key for key in self._raw if key.startswith(f"{what}.") and not key.startswith(listed)
+        ]
+        return made
+
+    def _transforms(self) -> None:
+        predicates = self._chain("predicates", "predicate")
+        for alias, transform in self._chain("transforms", "transformation").items():
+            key, negate = f"transforms.{alias}.predicate", f"transforms.{alias}.negate"
+            settings = [Setting(key, default=None), Setting(negate, "boolean", False)]
+            self._spec.definitions += settings
+            config, problems = parse(settings, self._raw)
+            self._spec.problems += problems
+            if config[key] is not None and config[key] not in predicates:
+                hint = suggestion(config[key], predicates)
+                self._problem(key, f"{config[key]!r} is not listed in `predicates`.{hint}")
+            if config[key] is None and config[negate]:
+                self._problem(negate, "needs a predicate")
+            self._spec.steps.append(Step(transform, predicates.get(config[key]), config[negate]))
+
+    def _overrides(self) -> None:
+        policy = self._worker["connector.client.config.override.policy"]
+        listed = self._worker["connector.client.config.override.allowlist"] or _TUNING
+        allowed = {"All": ("*",), "None": (), "Principal": _PRINCIPAL, "Allowlist": listed}[policy]
+        for role in ROLES:
+            prefix = f"{role}.override."
+            overrides = prefixed(self._raw, prefix)
+            for name, value in overrides.items():
+                if not any(fnmatchcase(name, pattern) for pattern in allowed):
+                    self._problem(
+                        prefix + name,
+                        f"the worker's connector.client.config.override.policy ({policy}) does not "
+                        f"allow this override.{suggestion(name, allowed)}",
+                    )
+                    return
+                try:
+                    if name.endswith((".location", ".file")):
+                        self._worker.access.path(value)
+                except ConnectError as error:
+                    self._problem(prefix + name, error)
+                    return
+            if overrides and (text := client_problem(role, self._spec.client_settings(role))):
+                named = next((name for name in overrides if name in text), next(iter(overrides)))
+                self._problem(prefix + named, text)
+
+    def _check_sink(self) -> None:
+        config = self._spec.config
+        topics, pattern, dead = config["topics"], config["topics.regex"], config[DEAD_LETTER_TOPIC]
+        if bool(topics) == (pattern is not None):
+            hint = " Did you mean it by 'topic'?" if "topic" in self._raw else ""
+            self._problem("topics", f"set either topics or topics.regex.{hint}")
+        elif dead and (dead in topics or (pattern is not None and pattern.fullmatch(dead))):
+            self._problem(DEAD_LETTER_TOPIC, "the connector would read its own dead letters")
+
+    def _check_source(self) -> None:
+        config, cls = self._spec.config, self._spec.cls
+        if config["exactly.once.support"] == "required":
+            if not self._worker.exactly_once:
+                text = "the worker needs exactly.once.source.support=enabled"
+                self._problem("exactly.once.support", text)
+            elif not cls.exactly_once:
+                self._problem("exactly.once.support", "this connector can't deliver exactly once")
+        if config["transaction.boundary"] == "connector" and not cls.defines_transactions:
+            self._problem("transaction.boundary", "this connector defines no transactions")
+        for key, text in config.prefixed("topic.creation.").items():
+            name = f"topic.creation.{key}"
+            try:
+                if key.endswith((".partitions", ".replication.factor")):
+                    if (number := Setting(name, "int", minimum=-1).parse(text)) == 0:
+                        raise ValueError(f"can't be {number}; -1 takes the broker's default")
+                elif key.endswith((".include", ".exclude")):
+                    list(map(compile_pattern, text.split(",")))
+            except ValueError as error:
+                self._problem(name, error)
+
+    def _own_checks(self) -> None:
+        spec = self._spec
+        try:
+            with Caller() as call:
+                call(spec.cls.validate, spec.config, spec.context())
+        except ConfigError as error:
+            spec.problems += error.problems
+        except Exception as error:
+            self._problem("connector.class", f"the connector refuses the config: {error}")

@@ -1,0 +1,57 @@
+"""Puts a worker and its REST server together."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Coroutine
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any
+
+from barnabas.connect.errors import ConnectError, require
+from barnabas.connect.plugins import Plugins
+from barnabas.connect.runtime.worker import Worker
+from barnabas.connect.runtime.worker_config import WorkerConfig
+
+NO_REST = "http://standalone/"
+_log = logging.getLogger("barnabas.connect")
+
+
+@asynccontextmanager
+async def running(
+    config: WorkerConfig, plugins: Plugins | None = None, *, rest: bool = True
+) -> AsyncIterator[Worker]:
+    """A worker that has started. Raises `ConnectError`, `CannotConnect`.
+
+    A standalone worker without `listeners` does without REST if it can't be served.
+    """
+    async with AsyncExitStack() as stack:
+        url, sockets = NO_REST, []
+        try:
+            if rest:
+                server = require("barnabas.connect.rest.server", "connect")
+                sockets = [stack.enter_context(each) for each in server.bind(config)]
+                url = server.advertised_url(config, sockets)
+        except ConnectError as error:
+            if config.distributed or config["listeners"]:
+                raise
+            _log.info("Running without REST: %s", error)
+        worker = await stack.enter_async_context(Worker(config, url, plugins))
+        if sockets:
+            await stack.enter_async_context(server.serving(worker, sockets))
+        await until_failure(worker, worker.start())
+        yield worker
+
+
+async def until_failure(worker: Worker, work: Coroutine[Any, Any, Any]) -> None:
+    """Await `work`, unless the worker fails first; then raise what it failed with."""
+    tasks = [asyncio.create_task(work), asyncio.create_task(worker.failed.wait())]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    if worker.failure is not None:
+        raise worker.failure
+    tasks[0].result()

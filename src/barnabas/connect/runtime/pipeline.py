@@ -1,0 +1,256 @@
+"""Between a connector and Kafka: transforms and converters.
+
+A batch without transforms is converted column by column. If that raises, it is done again record
+by record, so that `errors.*` applies to exactly the bad ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import repeat
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from barnabas.connect.converters.base import Converter
+from barnabas.connect.errors import DataError
+from barnabas.connect.records import Batch, Record, batched
+from barnabas.connect.transforms.base import Predicate, Transform
+
+KEY, VALUE, HEADER = "KEY_CONVERTER", "VALUE_CONVERTER", "HEADER_CONVERTER"
+TRANSFORMATION: Final = "TRANSFORMATION"
+Recover: TypeAlias = Callable[[Record, "Failure", Callable[[], Any]], Any]
+"""Gets the original record, its failure and a way to try again. Returns the result or None."""
+
+
+class Step(NamedTuple):
+    """A transform and when it applies."""
+
+    transform: Transform
+    predicate: Predicate | None
+    negate: bool
+
+
+class Failure(Exception):
+    """A stage raised `error` for one record."""
+
+    def __init__(self, stage: str, plugin: object, error: Exception) -> None:
+        super().__init__(stage)
+        self.stage, self.plugin, self.error = stage, plugin, error
+
+
+@dataclass(slots=True)
+class Encoded:
+    """Records for one topic as the producer takes them. Columns other than values may be short."""
+
+    values: list[bytes | None] = field(default_factory=list)
+    keys: list[bytes | None] = field(default_factory=list)
+    headers: list[Any] = field(default_factory=list)
+    timestamps: list[int | None] = field(default_factory=list)
+
+    def extend(self, values: Sequence[Any], keys: Any, headers: Any, timestamps: Any) -> None:
+        """Add records; a column that is None is empty."""
+        before = len(self.values)
+        self.values += values
+        for column, more, empty in self._columns(keys, headers, timestamps):
+            if more:
+                column += repeat(empty, before - len(column))
+                column += more
+
+    def pad(self) -> None:
+        """Make the columns that are in use as long as the values."""
+        for column, _, empty in self._columns(None, None, None):
+            if column:
+                column += repeat(empty, len(self.values) - len(column))
+
+    def _columns(self, keys: Any, headers: Any, timestamps: Any) -> list[tuple[Any, Any, Any]]:
+        return [
+            (self.keys, keys, None),
+            (self.headers, headers, ()),
+            (self.timestamps, timestamps, None),
+        ]
+
+
+def apply_steps(steps: Sequence[Step], record: Record) -> Record | None:
+    """Run the transforms on a record, which they may change. Raises `Failure`."""
+    plugin: object = None
+    try:
+        for plugin, predicate, negate in steps:
+            if predicate is None or bool(predicate(record)) != negate:
+                result: object = plugin(record)
+                if result is None:
+                    return None
+                if not isinstance(result, Record):
+                    raise DataError(f"a transform returns a Record or None, not {type(result)}")
+                if result is not record:
+                    result.offset, result.origin = record.offset, record.origin
+                record = result
+    except Exception as error:
+        raise Failure(TRANSFORMATION, plugin, error) from None
+    return record
+
+
+class Pipeline:
+    """The transforms and converters of one task."""
+
+    def __init__(
+        self, converters: Mapping[str, Converter], steps: Sequence[Step], recover: Recover
+    ) -> None:
+        self._key, self._value = converters["key"], converters["value"]
+        self._header = converters["header"]
+        self._steps = steps
+        self._recover = recover
+
+    def encode(self, batches: Iterable[Batch]) -> dict[tuple[str, int | None], Encoded]:
+        """A source's batches as bytes, by topic and partition, each in its order."""
+        out: dict[tuple[str, int | None], Encoded] = {}
+        for batch in batches:
+            for (topic, partition), columns in self._encoded(batch) if batch.values else ():
+                if (topic, partition) not in out:
+                    out[topic, partition] = Encoded()
+                out[topic, partition].extend(*columns)
+        for encoded in out.values():
+            encoded.pad()
+        return out
+
+    def _encoded(self, batch: Batch) -> list[Any]:
+        if not self._steps:
+            with suppress(Failure):
+                return [self._encode_batch(batch)]
+            return self._each(batch, self._encode_record)
+        transformed = self._each(batch, lambda record: apply_steps(self._steps, record))
+        parts = []
+        for part in batched(transformed):
+            try:
+                parts.append(self._encode_batch(part))
+            except Failure:
+                parts += self._each(part, self._encode_record)
+        return parts
+
+    def _encode_record(self, record: Record) -> Any:
+        return self._encode_batch(batched([record])[0])
+
+    def _encode_batch(self, batch: Batch) -> Any:
+        topic, keys, headers = batch.topic, None, None
+        stage, converter = KEY, self._key
+        try:
+            if batch.keys is not None or batch.key_schema is not None:
+                keys = converter.encode_many(
+                    topic, batch.key_schema, batch.keys or [None] * len(batch)
+                )
+            stage, converter = VALUE, self._value
+            values = converter.encode_many(topic, batch.value_schema, batch.values)
+            stage, converter = HEADER, self._header
+            if batch.headers is not None:
+                encode = converter.encode
+                headers = [[(n, encode(topic, None, v)) for n, v in each] for each in batch.headers]
+        except Exception as error:
+            raise Failure(stage, converter, error) from None
+        return (topic, batch.partition), (values, keys, headers, batch.timestamps)
+
+    def _each(self, batch: Batch, work: Callable[[Record], Any]) -> list[Any]:
+        """`work` for each record, without those that are dropped or tolerated."""
+        results = []
+        for index, record in enumerate(batch):
+            try:
+                result = work(record)
+            except Failure as failure:
+                original = record_at(batch, index)
+                result = self._recover(original, failure, lambda r=original: work(r.replace()))  # type: ignore[misc]
+            if result is not None:
+                results.append(result)
+        return results
+
+    def decode(self, raw: Batch) -> list[Batch]:
+        """A batch of bytes from Kafka as batches for a sink."""
+        try:
+            columns = self._decode_columns(raw)
+        except Failure:
+            return batched(self._each(raw, self._decode_record), merge_nulls=True)
+        key_schemas, keys, value_schemas, values, headers = columns
+        if not self._steps and _uniform(key_schemas) and _uniform(value_schemas):
+            whole = Batch(raw.topic, values, keys=keys, headers=headers, origin=raw.origin)
+            whole.key_schema, whole.value_schema = key_schemas[0], value_schemas[0]
+            whole.partition, whole.offsets = raw.partition, raw.offsets
+            whole.timestamps = raw.timestamps
+            return [whole]
+        records = []
+        for index, record in enumerate(raw):
+            record.value_schema, record.value = value_schemas[index], values[index]
+            if keys is not None:
+                record.key_schema, record.key = key_schemas[index], keys[index]
+            if headers is not None:
+                record.headers = headers[index]
+            try:
+                result = apply_steps(self._steps, record)
+            except Failure as failure:
+                original = record_at(raw, index)
+                result = self._recover(original, failure, lambda r=original: self._decode_record(r))  # type: ignore[misc]
+            if result is not None:
+                records.append(result)
+        return batched(records, merge_nulls=True)
+
+    def _decode_record(self, raw: Record) -> Record | None:
+        key_schemas, keys, schemas, values, headers = self._decode_columns(batched([raw])[0])
+        record = raw.replace(value=values[0], value_schema=schemas[0], key_schema=key_schemas[0])
+        record.key, record.headers = keys and keys[0], headers[0] if headers else ()
+        return apply_steps(self._steps, record)
+
+    def _decode_columns(self, raw: Batch) -> tuple[Any, Any, Any, Any, Any]:
+        topic, key_schemas, keys, headers = raw.topic, [None], None, None
+        stage, converter = KEY, self._key
+        try:
+            if raw.keys is not None:
+                key_schemas, keys = converter.decode_many(topic, raw.keys)  # type: ignore[assignment]
+            stage, converter = VALUE, self._value
+            value_schemas, values = converter.decode_many(topic, raw.values)
+            stage, converter = HEADER, self._header
+            if raw.headers is not None:
+                decode = converter.decode
+                headers = [
+                    [
+                        (name, None if data is None else decode(topic, data)[1])
+                        for name, data in each
+                    ]
+                    for each in raw.headers
+                ]
+        except Exception as error:
+            raise Failure(stage, converter, error) from None
+        return key_schemas, keys, value_schemas, values, headers
+
+
+def _uniform(schemas: list[Any]) -> bool:
+    return schemas.count(schemas[0]) == len(schemas)
+
+
+def record_at(batch: Batch, index: int) -> Record:
+    """One record of a batch."""
+    return Record(
+        batch.topic,
+        batch.values[index],
+        batch.keys[index] if batch.keys else None,
+        batch.value_schema,
+        batch.key_schema,
+        batch.headers[index] if batch.headers else (),
+        batch.timestamps[index] if batch.timestamps else None,
+        batch.partition,
+        batch.offsets[index] if batch.offsets else None,
+        batch.origin,
+    )
+
+
+def as_batches(polled: Any) -> list[Batch]:
+    """What a source's `poll` returned, as batches. Raises `TypeError`."""
+    if polled is None or isinstance(polled, Batch | Record):
+        polled = [] if polled is None else [polled]
+    batches: list[Batch] = []
+    run: list[Record] = []
+    for item in polled:
+        if isinstance(item, Record):
+            run.append(item)
+        elif isinstance(item, Batch):
+            batches += [*batched(run), item]
+            run = []
+        else:
+            raise TypeError(f"poll must return Batch or Record objects, not {type(item).__name__}")
+    return batches + batched(run)

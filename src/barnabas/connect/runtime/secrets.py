@@ -1,0 +1,159 @@
+"""Config providers, which resolve `${provider:path:key}`, and the redaction of what they return."""
+
+from __future__ import annotations
+
+import os
+import re
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from barnabas.config import properties
+from barnabas.config.values import ConfigError as PropertiesError
+from barnabas.connect.access import real_path
+from barnabas.connect.config import Setting, parsed, suggestion
+from barnabas.connect.errors import ConfigError, ConnectError, Problem
+from barnabas.serialization.text import TextError, decode_text
+
+HIDDEN: Final = "[hidden]"
+MAX_FILE_BYTES: Final = 1 << 20
+_PLACEHOLDER: Final = re.compile(r"\$\{([^}:$]*):(?:([^}:$]*):)?([^}$]*)\}")
+_SENSITIVE: Final = re.compile(r"password|secret|jaas\.config|user\.info|token$|\.key$")
+_URL_PASSWORD: Final = re.compile(r"(://[^/:@\s]{0,200}:)[^@/\s]{1,500}@|(password=)[^&;\s]+")
+_PROVIDERS: Final = ("FileConfigProvider", "DirectoryConfigProvider", "EnvVarConfigProvider")
+Provider = Callable[[str, str], str]
+
+
+def read_small_file(path: Path) -> str:
+    """A text file of at most 1 MiB. Raises `ConnectError`."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
+            raise ConnectError(f"{path} is larger than 1 MiB")
+        return decode_text(data, fallback="latin-1")
+    except OSError as error:
+        raise ConnectError(f"{path} can't be read: {error.strerror}") from None
+    except TextError:
+        raise ConnectError(f"{path} is not a text file") from None
+
+
+def read_properties(path: Path) -> dict[str, str]:
+    """A properties file. Raises `ConnectError`."""
+    try:
+        return properties.load(read_small_file(path))
+    except PropertiesError:
+        raise ConnectError(f"{path} is not a properties file") from None
+
+
+class Secrets:
+    """The worker's providers. Remembers every secret so that messages can be cleaned of it."""
+
+    def __init__(self, worker: Mapping[str, str], *, exposed: bool = False) -> None:
+        """`exposed`: REST listens beyond loopback, so each provider must be limited."""
+        self._known: dict[str, str] = {}
+        self._providers: dict[str, Provider] = {}
+        for name in filter(None, map(str.strip, worker.get("config.providers", "").split(","))):
+            self._providers[name] = _provider(f"config.providers.{name}.", worker, exposed)
+
+    def resolve(self, raw: Mapping[str, str]) -> tuple[dict[str, str], list[Problem]]:
+        """A config with its placeholders filled in. Those of unknown providers stay as they are."""
+        resolved, problems = dict(raw), []
+        for key, text in raw.items():
+            try:
+                resolved[key] = _PLACEHOLDER.sub(self._lookup, text)
+            except (ConnectError, ValueError) as error:
+                problems.append(Problem(key, str(error)))
+            if _SENSITIVE.search(key):
+                self.hide(resolved[key])
+        return resolved, problems
+
+    def _lookup(self, match: re.Match[str]) -> str:
+        provider = self._providers.get(match[1])
+        if provider is None:
+            return match[0]
+        value = provider(match[2] or "", match[3])
+        if value.strip():
+            self._known[value.strip()] = match[0]
+        return value
+
+    def hide(self, value: str | None) -> None:
+        """Redact this literal password too."""
+        if value and len(value.strip()) >= 4:
+            self._known.setdefault(value.strip(), HIDDEN)
+
+    def restore(self, text: str, raw: Mapping[str, str]) -> str:
+        """Put back the placeholders of `raw` where their values appear in `text`."""
+        for value, placeholder in self._longest_first():
+            if placeholder != HIDDEN and any(placeholder in each for each in raw.values()):
+                text = _replace(text, value, placeholder)
+        return text
+
+    def redact(self, text: str) -> str:
+        """`text` without secrets, and without the passwords of URLs."""
+        for value, _ in self._longest_first():
+            for form in {value, repr(value)[1:-1]}:
+                text = _replace(text, form, HIDDEN)
+        return _URL_PASSWORD.sub(lambda m: f"{m[1]}{HIDDEN}@" if m[1] else m[2] + HIDDEN, text)
+
+    def describe(self, error: BaseException) -> str:
+        """An error for a status or a log: its message, and for unexpected ones the traceback."""
+        if isinstance(error, ConnectError):
+            return self.redact(str(error))
+        trace = "".join(traceback.format_exception(error))
+        return self.redact(f"{type(error).__name__}: {error}\n{trace}")[:16_000]
+
+    def _longest_first(self) -> list[tuple[str, str]]:
+        return sorted(self._known.copy().items(), key=lambda pair: -len(pair[0]))
+
+
+def _replace(text: str, value: str, by: str) -> str:
+    """Very short values are replaced only where they stand alone."""
+    if len(value) >= 4:
+        return text.replace(value, by)
+    return re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", lambda _: by, text)
+
+
+def _provider(prefix: str, worker: Mapping[str, str], exposed: bool) -> Provider:
+    kind = worker.get(f"{prefix}class", "").strip().rpartition(".")[2]
+    if kind not in _PROVIDERS:
+        hint = suggestion(kind, _PROVIDERS)
+        raise ConfigError(f"{prefix}class", f"must be one of {', '.join(_PROVIDERS)}.{hint}")
+    on_env = kind == "EnvVarConfigProvider"
+    name = f"{prefix}param.{'allowlist.pattern' if on_env else 'allowed.paths'}"
+    limit = parsed([Setting(name, "regex" if on_env else "list", None)], worker)[name]
+    if limit is None and exposed:
+        raise ConfigError(name, "is required when REST listens beyond loopback")
+    if on_env:
+        return lambda _path, key: _from_environment(key, limit)
+    folders = None if limit is None else [real_path(each) for each in limit]
+    if kind == "DirectoryConfigProvider":
+        return lambda path, key: _from_directory(path, key, folders)
+    return lambda path, key: _from_file(path, key, folders)
+
+
+def _from_environment(key: str, allowed: re.Pattern[str] | None) -> str:
+    if (allowed is not None and not allowed.fullmatch(key)) or key not in os.environ:
+        raise ConnectError(f"the environment variable {key} is not set, or not in the allowlist")
+    return os.environ[key]
+
+
+def _allowed(path: str, folders: Sequence[Path] | None) -> Path:
+    real = real_path(path)
+    if folders is not None and not any(map(real.is_relative_to, folders)):
+        raise ConnectError(f"{path} is outside the provider's allowed.paths")
+    return real
+
+
+def _from_directory(path: str, key: str, folders: Sequence[Path] | None) -> str:
+    if "/" in key:
+        raise ConnectError("the key must be the name of a file in the directory")
+    return read_small_file(_allowed(os.path.join(path, key), folders)).removesuffix("\n")
+
+
+def _from_file(path: str, key: str, folders: Sequence[Path] | None) -> str:
+    found = read_properties(_allowed(path, folders))
+    if key not in found:
+        raise ConnectError(f"{path} has no key {key!r}")
+    return found[key]

@@ -1,0 +1,296 @@
+"""One run of a sink task: consume, convert, put, and commit what the sink says is safe.
+
+The consumer fetches only `prefetch.bytes` ahead of `put`, which bounds memory when a sink is slow.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections import deque
+from collections.abc import Iterable
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Any, Final
+
+from barnabas.client.consumer.running import RebalanceListener
+from barnabas.client.consumer.subscription_state import CommitRefused
+from barnabas.connect.connector import SinkContext
+from barnabas.connect.errors import DataError
+from barnabas.connect.records import Batch, Record, TopicPartition
+from barnabas.connect.runtime.bad_records import BadRecords
+from barnabas.connect.runtime.calls import Caller
+from barnabas.connect.runtime.connector_config import ConnectorSpec
+from barnabas.connect.runtime.pipeline import Failure, Pipeline, record_at
+from barnabas.connect.runtime.task import PAUSED, RUNNING, TaskRunner
+from barnabas.host.clock import monotonic_ms
+from barnabas.sync import Consumer
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+POLL_MS: Final = 100
+TICK_MS: Final = 1000
+_CONSUMER: Final = {
+    "auto.offset.reset": "earliest",
+    "isolation.level": "read_committed",
+    "metadata.max.age.ms": "30000",
+}
+_REBALANCING: Final = (
+    ErrorCode.REBALANCE_IN_PROGRESS,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.STALE_MEMBER_EPOCH,
+)
+_log = logging.getLogger("barnabas.connect")
+
+
+class _Rebalances(RebalanceListener):
+    """Hands the consumer's events to the task's thread, and holds the rebalance until it is done."""
+
+    def __init__(self) -> None:
+        self.events: deque[tuple[str, list[TopicPartition], threading.Event]] = deque()
+        self.closed = False
+
+    def _hand_over(self, what: str, partitions: list[TopicPartition]) -> None:
+        done = threading.Event()
+        self.events.append((what, partitions, done))
+        while not self.closed and not done.wait(0.1):
+            pass
+
+    def on_assigned(self, partitions: list[TopicPartition]) -> None:
+        self._hand_over("assigned", partitions)
+
+    def on_revoked(self, partitions: list[TopicPartition]) -> None:
+        self._hand_over("revoked", partitions)
+
+    def on_lost(self, partitions: list[TopicPartition]) -> None:
+        self._hand_over("lost", partitions)
+
+
+class SinkTask:
+    """At least once; exactly once if the sink stores offsets with its data."""
+
+    def __init__(self, runner: TaskRunner, spec: ConnectorSpec) -> None:
+        self._runner, self._spec = runner, spec
+        self._context = SinkContext(
+            spec.name, runner.task_id, spec.worker.access, spec.client_settings, runner.stopping
+        )
+        runner.counters.context = self._context
+        self._context.report = self._report
+        self._bad = BadRecords(spec, self._context, runner.counters.count_bad)
+        self._pipeline = Pipeline(spec.converters, spec.steps, self._bad.recover)
+        self._call = Caller()
+        self._rebalances = _Rebalances()
+        self._sink: Any = None
+        self._consumer: Any = None
+        self._raw: Batch | None = None
+        self._positions: dict[TopicPartition, int] = {}
+        """Behind what `put` has taken."""
+        self._committed: dict[TopicPartition, int] = {}
+        self._first: dict[TopicPartition, int] = {}
+        """Where this run began to read each partition."""
+        self._committed_ms = self._ticked_ms = monotonic_ms()
+        self._joined = self._abandoned = False
+
+    def run(self) -> None:
+        """See `Task`."""
+        with self._call, ExitStack() as stack:
+            stack.callback(self._bad.close)
+            stack.callback(self._disconnect)
+            self._sink = self._spec.cls(self._spec.config, self._context)
+            stack.callback(self._stop_sink)
+            self._call(self._sink.start, until=self._runner.stopping)
+            self._connect()
+            self._runner.set_state(RUNNING)
+            self._loop()
+            self._commit(self._context.assignment)
+
+    def abandon(self) -> None:
+        """See `Task`."""
+        self._abandoned = True
+        self._disconnect()
+
+    def _connect(self) -> None:
+        spec, config = self._spec, self._spec.config
+        settings = {
+            **_CONSUMER,
+            "client.id": f"connector-consumer-{spec.name}-{self._runner.task_id}",
+            **spec.client_settings("consumer"),
+            "group.id": spec.sink_group,
+            "enable.auto.commit": "false",
+        }
+        self._limit = int(settings["max.poll.records"]) if "max.poll.records" in settings else None
+        self._consumer = Consumer(settings, listener=self._rebalances)
+        self._consumer.subscribe(config["topics"] or config["topics.regex"])
+
+    def _disconnect(self) -> None:
+        self._rebalances.closed = True
+        if self._consumer is not None:
+            self._consumer.close(finished=False)
+
+    def _stop_sink(self) -> None:
+        calls = [self._sink.stop]
+        if self._context.assignment:
+            calls.insert(0, partial(self._sink.close, sorted(self._context.assignment)))
+        for method in calls:
+            try:
+                self._call(method)
+            except Exception as error:
+                text = self._spec.worker.secrets.describe(error).partition("\n")[0]
+                _log.warning("%s: closing raised %s", self._spec.name, text)
+
+    def _loop(self) -> None:
+        runner, paused = self._runner, False
+        while not runner.stopping.is_set():
+            if paused != runner.paused:
+                paused = runner.paused
+                self._commit(self._context.assignment)
+                runner.set_state(PAUSED if paused else RUNNING)
+                self._pause(paused, self._context.assignment)
+            fetched = self._consumer.get_batch(self._limit, timeout_ms=POLL_MS)
+            moved = self._rebalance(paused)
+            if fetched is not None:
+                name = (fetched.topic, fetched.partition)
+                self._first.setdefault(name, fetched.offsets[0])
+                if name in moved or paused:
+                    self._read_again(name, fetched.offsets[0], moved)
+                else:
+                    self._deliver(fetched)
+            runner.counters.waiting = fetched is None and self._joined
+            now = monotonic_ms()
+            if now - self._ticked_ms >= TICK_MS and not paused:
+                self._ticked_ms = now
+                self._call(self._sink.tick)
+            self._seek()
+            interval = self._spec.worker["offset.flush.interval.ms"]
+            if self._context.commit_requested or now - self._committed_ms >= interval:
+                self._commit(self._context.assignment)
+
+    def _pause(self, paused: bool, partitions: Iterable[TopicPartition]) -> None:
+        for name in partitions:
+            with suppress(ValueError):  # it has just been revoked
+                (self._consumer.pause if paused else self._consumer.resume)(name)
+
+    def _rebalance(self, paused: bool) -> set[TopicPartition]:
+        """Tell the sink of what has moved, and return that."""
+        moved: set[TopicPartition] = set()
+        while self._rebalances.events:
+            what, partitions, done = self._rebalances.events.popleft()
+            moved.update(partitions)
+            try:
+                if what == "assigned":
+                    self._open(partitions, paused)
+                else:
+                    self._close(self._context.assignment & set(partitions), what == "revoked")
+            finally:
+                done.set()
+        return moved
+
+    def _open(self, partitions: list[TopicPartition], paused: bool) -> None:
+        self._joined = True
+        self._context.assignment.update(partitions)
+        if paused:
+            self._pause(True, partitions)
+        if partitions:
+            self._context.seek(self._call(self._sink.open, partitions) or {})
+            self._seek()
+
+    def _close(self, partitions: set[TopicPartition], commit: bool) -> None:
+        if not partitions:
+            return
+        if commit:
+            self._commit(partitions)
+        self._context.assignment -= partitions
+        for name in partitions:
+            self._positions.pop(name, None)
+            self._committed.pop(name, None)
+        self._call(self._sink.close, sorted(partitions))
+
+    def _read_again(self, name: TopicPartition, first: int, moved: set[TopicPartition]) -> None:
+        """Give back a batch. After a rebalance it may be from before it, so go back to the start."""
+        if name not in self._context.assignment:
+            return
+        if name in moved:
+            stored = self._consumer.committed(name).get(name)
+            first = self._positions.get(name, stored.offset if stored else self._first[name])
+        with suppress(ValueError):
+            self._consumer.seek(name, first)
+
+    def _seek(self) -> None:
+        while self._context.seeks:
+            name, offset = self._context.seeks.popitem()
+            if name in self._context.assignment:
+                with suppress(ValueError):
+                    self._consumer.seek(name, offset)
+                self._positions[name] = offset
+
+    def _deliver(self, fetched: Any) -> None:
+        name, keys, headers = (fetched.topic, fetched.partition), fetched.keys, fetched.headers
+        self._runner.services.topic_used(fetched.topic)
+        self._raw = Batch(
+            fetched.topic,
+            fetched.values,
+            keys=None if keys.count(None) == len(keys) else keys,
+            headers=headers if any(headers) else None,
+            timestamps=fetched.timestamps,
+            partition=fetched.partition,
+            offsets=fetched.offsets,
+            origin=name,
+        )
+        try:
+            batches = self._pipeline.decode(self._raw)
+        except DataError:
+            with suppress(Exception):  # the sink is sound: keep what it has
+                self._commit(self._context.assignment)
+            raise
+        for batch in batches:
+            self._runner.retrying(self._spec, partial(self._call, self._sink.put, batch))
+            self._runner.counters.records += len(batch)
+            if name in self._context.seeks:
+                return
+        self._positions[name] = fetched.next_offset
+
+    def _report(self, record: Record, error: Exception) -> None:
+        """The dead letter has the original bytes, read again if their batch is gone."""
+        raw, original = self._raw, None
+        if raw is not None and raw.origin == record.origin and record.offset in raw.offsets:
+            original = record_at(raw, raw.offsets.index(record.offset))
+        elif self._spec.config["errors.deadletterqueue.topic.name"]:
+            original = self._fetch(record)
+        self._bad.handle(original or record, Failure("TASK_PUT", self._sink, error))
+
+    def _fetch(self, record: Record) -> Record | None:
+        if record.origin is None or record.offset is None:
+            return None
+        settings = self._spec.client_settings("consumer")
+        settings = {key: value for key, value in settings.items() if not key.startswith("group.")}
+        with Consumer({**settings, "auto.offset.reset": "earliest"}) as consumer:
+            consumer.assign({record.origin: record.offset})
+            for event in consumer.get_many(1, timeout_ms=30_000):
+                if event.offset == record.offset:
+                    return record.replace(key=event.key, value=event.value, headers=event.headers)
+        return None
+
+    def _commit(self, partitions: set[TopicPartition]) -> None:
+        self._committed_ms, self._context.commit_requested = monotonic_ms(), False
+        if self._abandoned or all(
+            self._positions.get(name) == self._committed.get(name) for name in partitions
+        ):
+            return
+        self._runner.retrying(self._spec, partial(self._call, self._sink.flush))
+        safe = self._call(self._sink.pre_commit, dict(self._positions)) or {}
+        self._bad.flush()
+        offsets = {
+            name: offset
+            for name, offset in safe.items()
+            if offset <= self._positions.get(name, -1) and offset != self._committed.get(name)
+        }
+        if not offsets:
+            return
+        try:
+            self._consumer.commit(offsets)
+        except (CommitRefused, KafkaError) as error:
+            if isinstance(error, KafkaError) and error.code not in _REBALANCING:
+                raise
+            _log.info("%s: a rebalance came before the commit: %s", self._spec.name, error)
+        else:
+            self._committed |= offsets

@@ -1,0 +1,352 @@
+"""One run of a source task: poll, convert, produce, and store offsets once all before them is in."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from contextlib import ExitStack, suppress
+from itertools import repeat
+from typing import Any, Final, NamedTuple
+
+from barnabas.client.errors import BufferFull, RecordTooLarge
+from barnabas.connect.connector import SourceContext, SourceOffsets, position_key
+from barnabas.connect.errors import ConnectError, RetriableError
+from barnabas.connect.records import Batch, Position, Record
+from barnabas.connect.runtime.bad_records import BadRecords
+from barnabas.connect.runtime.calls import Caller
+from barnabas.connect.runtime.connector_config import ConnectorSpec
+from barnabas.connect.runtime.pipeline import Encoded, Failure, Pipeline, as_batches
+from barnabas.connect.runtime.task import PAUSED, RUNNING, TaskRunner
+from barnabas.connect.runtime.topics import create_topic, creation_rule
+from barnabas.host.clock import monotonic_ms, wall_ms
+from barnabas.sync import Producer
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+IDLE_SECONDS: Final = 0.1
+_PRODUCER: Final = {"batch.size": "262144", "delivery.timeout.ms": str(2**31 - 1)}
+_RECORD_ERRORS: Final = (
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.INVALID_TOPIC_EXCEPTION,
+)
+_log = logging.getLogger("barnabas.connect")
+Positions = dict[Any, tuple[Position, Position | None]]
+
+
+class _Sent(NamedTuple):
+    """The records of one poll. A delivery of a single record comes with that record."""
+
+    deliveries: deque[tuple[Any, Record | None]]
+    positions: Positions
+
+
+def transactional_id(group: str, connector: str, task_id: int) -> str:
+    """As Java names it, so that each can fence the other's tasks."""
+    return f"{group}-{connector}-{task_id}"
+
+
+def positions_of(batches: list[Batch]) -> Positions:
+    """The last offset of each source partition, copied. Raises `ConnectError`."""
+    last = {}
+    for batch in batches:
+        if batch.source_offset is not None:
+            pair = dict(batch.source_partition or {}), dict(batch.source_offset)
+            values = (*pair[0].values(), *pair[1].values())
+            if not all(each is None or isinstance(each, str | int | float) for each in values):
+                raise ConnectError("source partitions and offsets hold only strings and numbers")
+            last[position_key(pair[0])] = pair
+    return dict(last)
+
+
+class SourceTask:
+    """At least once."""
+
+    def __init__(self, runner: TaskRunner, spec: ConnectorSpec) -> None:
+        self._runner, self._spec, self._services = runner, spec, runner.services
+        self._context = SourceContext(
+            spec.name, runner.task_id, spec.worker.access, spec.client_settings, runner.stopping
+        )
+        runner.counters.context = self._context
+        self._bad = BadRecords(spec, self._context, runner.counters.count_bad)
+        self._context.report = lambda record, error: self._bad.handle(
+            record, Failure("TASK_POLL", self._source, error)
+        )
+        self._pipeline = Pipeline(spec.converters, spec.steps, self._bad.recover)
+        self._call = Caller()
+        self._source: Any = None
+        self._producer: Any = None
+        self._sent: deque[_Sent] = deque()
+        self._acknowledged: Positions = {}
+        self._topics: set[str] = set()
+        self._interval_ms: int = spec.worker["offset.flush.interval.ms"]
+        self._committed_ms = monotonic_ms()
+        self._abandoned = False
+
+    def run(self) -> None:
+        """See `Task`."""
+        with self._call, ExitStack() as stack:
+            stack.callback(self._bad.close)
+            stack.callback(self.abandon)
+            self._connect()
+            for partition, offset in self._services.read_offsets(self._spec):
+                self._context.stored[position_key(partition)] = partition, offset
+            self._source = self._spec.cls(self._spec.config, self._context)
+            stack.callback(self._stop_source)
+            self._call(self._source.start, until=self._runner.stopping)
+            self._runner.set_state(RUNNING)
+            try:
+                self._loop()
+            except Exception:
+                with suppress(Exception):
+                    self._finish(failed=True)
+                raise
+            self._finish(failed=False)
+
+    def abandon(self) -> None:
+        """See `Task`."""
+        self._abandoned = True
+        if self._producer is not None:
+            self._producer.close(flush=False)
+
+    def _stop_source(self) -> None:
+        try:
+            self._call(self._source.stop)
+        except Exception as error:
+            text = self._spec.worker.secrets.describe(error).partition("\n")[0]
+            _log.warning("%s: stop() raised %s", self._spec.name, text)
+
+    def _producer_settings(self) -> dict[str, str]:
+        client_id = f"connector-producer-{self._spec.name}-{self._runner.task_id}"
+        return {**_PRODUCER, "client.id": client_id, **self._spec.client_settings("producer")}
+
+    def _connect(self) -> None:
+        self._producer = Producer(self._producer_settings())
+
+    def _loop(self) -> None:
+        runner, idle = self._runner, 0.001
+        while not runner.stopping.is_set():
+            batches = []
+            if runner.paused:
+                self._finish(failed=False)
+                runner.set_state(PAUSED)
+            else:
+                runner.set_state(RUNNING)
+                batches = runner.retrying(self._spec, self._poll)
+            self._polled(batches)
+            busy = any(batches)
+            runner.counters.waiting = not (busy or self._sent)
+            idle = 0.001 if busy else min(idle * 2, IDLE_SECONDS)
+            if not busy:
+                runner.stopping.wait(idle)
+
+    def _poll(self) -> list[Batch]:
+        return as_batches(self._call(self._source.poll, until=self._runner.stopping))
+
+    def _polled(self, batches: list[Batch]) -> None:
+        if batches:
+            self._send(batches)
+        self._collect(0)
+        if self._is_due():
+            self._commit()
+
+    def _is_due(self) -> bool:
+        passed = monotonic_ms() - self._committed_ms
+        return self._context.commit_requested or passed >= self._interval_ms
+
+    def _send(self, batches: list[Batch]) -> None:
+        sent = _Sent(deque(), positions_of(batches))
+        for (topic, partition), encoded in self._pipeline.encode(batches).items():
+            if topic not in self._topics:
+                self._prepare(topic)
+            self._services.topic_used(topic)
+            if self._bad.tolerant:  # only a single delivery tells which record was refused
+                sent.deliveries.extend(self._send_each(topic, partition, encoded))
+            else:
+                sent.deliveries.append((self._send_all(topic, partition, encoded), None))
+            self._runner.counters.records += len(encoded.values)
+        self._sent.append(sent)
+
+    def _prepare(self, topic: str) -> None:
+        rule = creation_rule(self._spec.config, topic)
+        if rule is not None and self._spec.worker["topic.creation.enable"]:
+            create_topic(self._spec.client_settings("admin"), topic, *rule)
+        self._topics.add(topic)
+
+    def _send_all(self, topic: str, partition: int | None, encoded: Encoded) -> Any:
+        now = wall_ms()
+        try:
+            return self._producer.send_many(
+                topic,
+                encoded.values,
+                keys=encoded.keys or None,
+                partition=partition,
+                timestamps_ms=[now if at is None else at for at in encoded.timestamps] or None,
+                headers=encoded.headers or None,
+            )
+        except (RecordTooLarge, KafkaError, ValueError) as error:
+            raise _refused(topic, error) from error
+
+    def _send_each(self, topic: str, partition: int | None, encoded: Encoded) -> list[Any]:
+        deliveries = []
+        others = (encoded.keys or repeat(None), encoded.headers or repeat(()))
+        for value, key, headers, at in zip(
+            encoded.values, *others, encoded.timestamps or repeat(None), strict=False
+        ):
+            while True:
+                try:
+                    delivery = self._producer.send(
+                        topic, value, key=key, partition=partition, timestamp_ms=at, headers=headers
+                    )
+                    break
+                except BufferFull:
+                    if self._runner.stopping.is_set():
+                        raise
+            deliveries.append((delivery, Record(topic, value, key, headers=headers, timestamp=at)))
+        return deliveries
+
+    def _collect(self, timeout_ms: int) -> None:
+        """Take the offsets of the polls whose records, and all before them, are acknowledged."""
+        deadline = monotonic_ms() + timeout_ms
+        while self._sent:
+            deliveries = self._sent[0].deliveries
+            while deliveries:
+                delivery, record = deliveries[0]
+                if not timeout_ms and not delivery.done():
+                    return
+                try:
+                    delivery.result(max(deadline - monotonic_ms(), 0) / 1000)
+                except TimeoutError:
+                    return
+                except Exception as error:
+                    if record is None or not _is_records_fault(error):
+                        raise _refused("its topic", error) from error
+                    self._bad.handle(record, Failure("KAFKA_PRODUCE", self._producer, error))
+                deliveries.popleft()
+            self._acknowledged |= self._sent.popleft().positions
+
+    def _commit(self) -> None:
+        self._committed_ms, self._context.commit_requested = monotonic_ms(), False
+        if self._acknowledged and not self._abandoned:
+            self._bad.flush()
+            offsets = list(self._acknowledged.values())
+            self._services.write_offsets(self._spec, offsets)
+            self._stored(offsets)
+
+    def _stored(self, offsets: SourceOffsets) -> None:
+        self._context.stored |= self._acknowledged
+        self._acknowledged = {}
+        self._call(self._source.commit, offsets)
+
+    def _finish(self, *, failed: bool) -> None:
+        """Store what can be stored, before a pause or the end."""
+        del failed
+        try:
+            self._collect(self._spec.worker["offset.flush.timeout.ms"])
+        finally:
+            self._commit()
+        self._bad.flush()
+
+
+class TransactionalSourceTask(SourceTask):
+    """Exactly once (KIP-618): records and their offsets share a transaction."""
+
+    def __init__(self, runner: TaskRunner, spec: ConnectorSpec) -> None:
+        super().__init__(runner, spec)
+        self._open = False
+        self._boundary = spec.config["transaction.boundary"]
+        if spec.config["transaction.boundary.interval.ms"] is not None:
+            self._interval_ms = spec.config["transaction.boundary.interval.ms"]
+
+    def _connect(self) -> None:
+        self._services.fence_previous()
+        name = transactional_id(self._spec.worker.group_id, self._spec.name, self._runner.task_id)
+        timeout = 60_000 + (self._interval_ms if self._boundary == "interval" else 0)
+        fixed = {"transactional.id": name, "enable.idempotence": "true", "acks": "all"}
+        settings = {"transaction.timeout.ms": str(timeout), **self._producer_settings(), **fixed}
+        self._producer = Producer(settings)
+        self._producer.init_transactions()
+        self._services.check_current()
+
+    def _polled(self, batches: list[Batch]) -> None:
+        if batches:
+            if not self._open:
+                self._producer.begin_transaction()
+                self._open = True
+            self._send(batches)
+        self._collect(0)
+        end, self._context.transaction_end = self._context.transaction_end, None
+        if self._boundary == "connector":
+            if end == "abort":
+                self._abort()
+            elif end == "commit":
+                self._commit()
+        elif self._boundary == "poll" or self._is_due():
+            self._commit()
+
+    def _send_each(self, topic: str, partition: int | None, encoded: Encoded) -> list[Any]:
+        """A refused record spoils the transaction, so only those too large to send are set aside."""
+        limit = int(self._producer_settings().get("max.request.size", 1 << 20)) - 1024
+        kept = Encoded()
+        for index, value in enumerate(encoded.values):
+            others = (encoded.keys, encoded.headers, encoded.timestamps)
+            row: list[Any] = [column[index : index + 1] for column in others]
+            key = row[0][0] if row[0] else None
+            if len(value or b"") + len(key or b"") <= limit:
+                kept.extend([value], *row)
+            else:
+                error = RecordTooLarge("the record is larger than max.request.size")
+                failure = Failure("KAFKA_PRODUCE", self._producer, error)
+                self._bad.handle(Record(topic, value, key), failure)
+        return [(self._send_all(topic, partition, kept), None)] if kept.values else []
+
+    def _commit(self) -> None:
+        self._committed_ms, self._context.commit_requested = monotonic_ms(), False
+        if not self._open:
+            return
+        for sent in self._sent:
+            self._acknowledged |= sent.positions
+        offsets = list(self._acknowledged.values())
+        topic, records = self._services.offset_records(self._spec, offsets)
+        for key, value in records:
+            self._producer.send_many(topic, [value], keys=[key])
+        self._bad.flush()
+        try:
+            self._producer.commit_transaction()
+        except KafkaError as error:
+            if _is_records_fault(error):
+                raise _refused("its topic", error) from error
+            # A restart asks the worker whether this task is still the current one.
+            raise RetriableError(f"the transaction was not committed: {error}") from error
+        self._open = False
+        self._sent.clear()
+        self._services.offsets_committed(self._spec, offsets)
+        self._stored(offsets)
+
+    def _abort(self) -> None:
+        if self._open:
+            self._open, self._acknowledged = False, {}
+            self._sent.clear()
+            self._producer.abort_transaction()
+
+    def _finish(self, *, failed: bool) -> None:
+        if failed or (self._boundary == "connector" and self._runner.stopping.is_set()):
+            self._abort()
+        elif self._boundary != "connector":
+            self._commit()
+
+
+def _is_records_fault(error: Exception) -> bool:
+    if isinstance(error, KafkaError):
+        return error.code in _RECORD_ERRORS
+    return isinstance(error, RecordTooLarge | ValueError)
+
+
+def _refused(topic: str, error: Exception) -> ConnectError:
+    advice = ""
+    if isinstance(error, RecordTooLarge):
+        advice = "; raise producer.override.max.request.size, or set errors.tolerance=all"
+    elif getattr(error, "code", None) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        advice = "; create the topic, or set topic.creation.default.partitions"
+    return ConnectError(f"a record could not be written to {topic}: {error}{advice}")

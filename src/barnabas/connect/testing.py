@@ -1,0 +1,192 @@
+"""Test connectors and transforms without a worker or a broker.
+
+Configs are validated, and transforms and converters run, as they would in a worker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Self
+
+from barnabas.connect.config import as_text
+from barnabas.connect.connector import SinkContext, SourceContext, SourceOffsets, position_key
+from barnabas.connect.plugins import Plugins, plugin_of
+from barnabas.connect.records import Record, TopicPartition, batched
+from barnabas.connect.runtime.calls import Caller
+from barnabas.connect.runtime.connector_config import ConnectorSpec, load
+from barnabas.connect.runtime.pipeline import Failure, Pipeline, apply_steps, as_batches
+from barnabas.connect.runtime.source_task import positions_of
+from barnabas.connect.runtime.supervisor import task_configs
+from barnabas.connect.runtime.worker_config import WorkerConfig
+
+__all__ = ["SinkHarness", "SourceHarness", "apply_transforms"]
+
+
+def _texts(config: Mapping[str, object] | None) -> dict[str, str]:
+    return {key: as_text(value) for key, value in (config or {}).items()}
+
+
+def _raise(_record: Record, failure: Failure, _again: object) -> None:
+    raise failure.error
+
+
+def _transformed(spec: ConnectorSpec, records: Iterable[Record]) -> list[Record]:
+    try:
+        results = [apply_steps(spec.steps, record.replace()) for record in records]
+    except Failure as failure:
+        raise failure.error from None
+    return [record for record in results if record is not None]
+
+
+def apply_transforms(
+    config: Mapping[str, object], records: Iterable[Record], *, plugins: Iterable[Any] = ()
+) -> list[Record]:
+    """Run the `transforms` and `predicates` of a config. `plugins` are your own ones."""
+    raw = {"name": "test", "connector.class": "FileStreamSink", "topics": "test", **_texts(config)}
+    spec = load(raw, WorkerConfig({}), Plugins(extra=plugins), validate=True)
+    return _transformed(spec.checked(), records)
+
+
+class _Harness:
+    """One task of a connector. Use it in a `with` block."""
+
+    task: Any
+    """The instance of the connector's class."""
+
+    def __init__(
+        self,
+        connector: type | str,
+        config: Mapping[str, object] | None = None,
+        *,
+        worker: Mapping[str, object] | None = None,
+        plugins: Iterable[Any] = (),
+        task_id: int = 0,
+    ) -> None:
+        """`connector` is a class or a name. Raises `ConfigError`."""
+        extra = [*plugins] if isinstance(connector, str) else [*plugins, connector]
+        name = connector if isinstance(connector, str) else plugin_of(connector).name
+        raw = {"name": "test", "connector.class": name, **_texts(config)}
+        if isinstance(self, SinkHarness) and "topics.regex" not in raw:
+            raw.setdefault("topics", "test")
+        known = WorkerConfig(_texts(worker)), Plugins(extra=extra)
+        self.task_configs = task_configs(load(raw, *known, validate=True).checked())
+        self._spec = load(self.task_configs[task_id], *known).checked()
+        self._task_id = task_id
+        self.reported: list[tuple[Record, Exception]] = []
+        """The bad records that the task has reported, whatever `errors.tolerance` says."""
+
+    def __enter__(self) -> Self:
+        self._call = Caller()
+        spec = self._spec
+        context = self._context(spec.name, self._task_id, spec.worker.access, spec.client_settings)
+        context.report = lambda record, error: self.reported.append((record, error))
+        self.task = spec.cls(spec.config, context)
+        try:
+            self._call(self.task.start)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._call:
+            self.task.context.stopping.set()
+            self._call(self.task.stop)
+
+    def restart(self) -> None:
+        """Stop the task without a commit, as a crash would, and start a new one."""
+        self.__exit__()
+        self.__enter__()
+
+    def _context(self, *arguments: Any) -> Any:
+        raise NotImplementedError
+
+
+class SourceHarness(_Harness):
+    """Drives a source. Before entering, `offsets` may be set to what is stored."""
+
+    offsets: SourceOffsets = ()
+
+    def _context(self, *arguments: Any) -> SourceContext:
+        self._polled: dict[Any, Any] = {}
+        context = SourceContext(*arguments)
+        context.stored = {position_key(pair[0]): pair for pair in self.offsets}
+        return context
+
+    def poll(self) -> list[Record]:
+        """The records of one poll, transformed. Raises if the converters refuse one."""
+        batches = as_batches(self._call(self.task.poll))
+        self._polled |= positions_of(batches)
+        records = _transformed(self._spec, (record for batch in batches for record in batch))
+        Pipeline(self._spec.converters, (), _raise).encode(batched(records))
+        return records
+
+    def read(self) -> list[Record]:
+        """Poll until a poll gives nothing."""
+        records: list[Record] = []
+        while more := self.poll():
+            records += more
+        return records
+
+    def commit(self) -> SourceOffsets:
+        """Store the offsets of everything polled, and tell the task. Returns all offsets."""
+        polled, self._polled = self._polled, {}
+        self.task.context.stored |= polled
+        self.offsets = self.task.context.offsets()
+        if polled:
+            self._call(self.task.commit, list(polled.values()))
+        return self.offsets
+
+
+class SinkHarness(_Harness):
+    """Drives a sink. It keeps what was put, and after `restart` delivers it again as Kafka would."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.committed: dict[TopicPartition, int] = {}
+        self._logs: dict[TopicPartition, list[Record]] = {}
+
+    def _context(self, *arguments: Any) -> SinkContext:
+        self._positions: dict[TopicPartition, int] = {}
+        return SinkContext(*arguments)
+
+    def put(self, items: Iterable[Any], *, topic: str | None = None, partition: int = 0) -> None:
+        """Append records, or plain values, to their partitions and deliver them."""
+        topic = topic or next(iter(self._spec.config["topics"]), "test")
+        for item in items:
+            record = item.replace() if isinstance(item, Record) else Record(topic, item)
+            record.partition = partition if record.partition is None else record.partition
+            record.origin = record.topic, record.partition
+            log = self._logs.setdefault(record.origin, [])
+            record.offset = len(log)
+            log.append(record)
+        self._deliver()
+
+    def _deliver(self) -> None:
+        context = self.task.context
+        if new := sorted(self._logs.keys() - context.assignment):
+            context.assignment.update(new)
+            self._positions |= {name: self.committed.get(name, 0) for name in new}
+            context.seek(self._call(self.task.open, new) or {})
+        self._positions |= {k: v for k, v in context.seeks.items() if k in self._logs}
+        context.seeks.clear()
+        for name, log in self._logs.items():
+            records = _transformed(self._spec, log[self._positions[name] :])
+            for batch in batched(records, merge_nulls=True):
+                self._call(self.task.put, batch)
+            self._positions[name] = max(len(log), self._positions[name])
+
+    def tick(self) -> None:
+        """Call the task's `tick`."""
+        self._call(self.task.tick)
+
+    def commit(self) -> dict[TopicPartition, int]:
+        """Flush, and commit what the task says is safe. Returns all committed offsets."""
+        self._call(self.task.flush)
+        self.committed |= self._call(self.task.pre_commit, dict(self._positions)) or {}
+        return dict(self.committed)
+
+    def restart(self) -> None:
+        """See the class."""
+        super().restart()
+        self._deliver()

@@ -1,0 +1,49 @@
+"""The built-in transforms and predicates. Their modules are imported when they are first used."""
+
+from barnabas.connect.plugin import Plugin
+
+_KAFKA = "org.apache.kafka.connect.transforms"
+_CASTS = "barnabas.connect.transforms.casts"
+_FIELDS = "barnabas.connect.transforms.fields"
+_ROUTING = "barnabas.connect.transforms.routing"
+_SIDED = {
+    "Cast": _CASTS,
+    "ExtractField": _FIELDS,
+    "Flatten": _FIELDS,
+    "HeaderFrom": _FIELDS,
+    "HoistField": _FIELDS,
+    "InsertField": _FIELDS,
+    "MaskField": _FIELDS,
+    "ReplaceField": _FIELDS,
+    "SetSchemaMetadata": _FIELDS,
+    "TimestampConverter": _CASTS,
+}
+_WHOLE = {
+    "DropHeaders": _ROUTING,
+    "Filter": _ROUTING,
+    "InsertHeader": _ROUTING,
+    "RegexRouter": _ROUTING,
+    "TimestampRouter": _ROUTING,
+    "ValueToKey": _FIELDS,
+}
+
+BUILT_IN = (
+    *(
+        Plugin(
+            "transformation", f"{_KAFKA}.{name}${side}", module, name + side.replace("Value", "")
+        )
+        for name, module in _SIDED.items()
+        for side in ("Key", "Value")
+    ),
+    *(Plugin("transformation", f"{_KAFKA}.{name}", where, name) for name, where in _WHOLE.items()),
+    Plugin(
+        "transformation",
+        "io.debezium.transforms.ExtractNewRecordState",
+        "barnabas.connect.transforms.debezium",
+        "ExtractNewRecordState",
+    ),
+    *(
+        Plugin("predicate", f"{_KAFKA}.predicates.{name}", _ROUTING, name)
+        for name in ("HasHeaderKey", "RecordIsTombstone", "TopicNameMatches")
+    ),
+)

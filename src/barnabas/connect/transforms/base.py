@@ -1,0 +1,151 @@
+"""The classes that transforms and predicates extend, and plain functions as either."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar, Final, TypeVar
+
+from barnabas.connect.config import REQUIRED, Config, Setting, SettingType
+from barnabas.connect.errors import DataError
+from barnabas.connect.records import Record
+from barnabas.connect.schema import Schema
+
+F = TypeVar("F", bound=Callable[..., Any])
+USE_DEFAULTS: Final = Setting(
+    "replace.null.with.default", "boolean", True, "Use a field's default where it is null."
+)
+_TYPES: Final[dict[str, SettingType]] = {
+    "int": "long",
+    "float": "double",
+    "bool": "boolean",
+    "list": "list",
+}
+
+
+class _Configured:
+    settings: ClassVar[Sequence[Setting]] = ()
+    accepted: ClassVar[Sequence[str]] = ()
+    version: ClassVar[str | None] = None
+
+    def __init__(self, config: Config) -> None:
+        self.config = config
+        self.configure()
+
+    def configure(self) -> None:
+        """Prepare from `self.config`. Raises `ConfigError`."""
+
+
+class Transform(_Configured):
+    """Changes one record at a time."""
+
+    def __call__(self, record: Record) -> Record | None:
+        """The changed record, or None to drop it. Raises `DataError`."""
+        raise NotImplementedError
+
+
+class Predicate(_Configured):
+    """Decides whether a transform applies to a record."""
+
+    def __call__(self, record: Record) -> bool:
+        """Whether it does."""
+        raise NotImplementedError
+
+
+def transform(function: F) -> F:
+    """Mark a function in `plugin.path` as a transform. Parameters after the record are settings."""
+    function.connect_plugin = Transform  # type: ignore[attr-defined]
+    return function
+
+
+def predicate(function: F) -> F:
+    """Mark a function as a predicate. Parameters after the record are settings."""
+    function.connect_plugin = Predicate  # type: ignore[attr-defined]
+    return function
+
+
+def from_function(function: Callable[..., Any]) -> type:
+    """A class that calls `function`. The parameter `max_length` is the setting `max.length`."""
+    parameters = list(inspect.signature(function).parameters.values())[1:]
+    settings = [_setting(parameter) for parameter in parameters]
+
+    def configure(self: Any) -> None:
+        self.arguments = {name.replace(".", "_"): value for name, value in self.config.items()}
+
+    def call(self: Any, record: Record) -> Any:
+        return function(record, **self.arguments)
+
+    members = {"settings": settings, "configure": configure, "__call__": call}
+    members["__module__"] = function.__module__
+    return type(function.__name__, (getattr(function, "connect_plugin", Transform),), members)
+
+
+def _setting(parameter: inspect.Parameter) -> Setting:
+    default = REQUIRED if parameter.default is parameter.empty else parameter.default
+    kind = type(default) if parameter.annotation is parameter.empty else parameter.annotation
+    name = str(getattr(kind, "__name__", kind)).partition("[")[0].partition(" ")[0]
+    return Setting(parameter.name.replace("_", "."), _TYPES.get(name, "string"), default)
+
+
+class PartTransform(Transform):
+    """A transform that comes as `$Key` and `$Value`."""
+
+    on_key: ClassVar[bool] = False
+
+    def __init__(self, config: Config) -> None:
+        self._schemas: dict[Schema, Schema] = {}
+        self._use_defaults = config.get(USE_DEFAULTS.name, True)
+        super().__init__(config)
+
+    def __call__(self, record: Record) -> Record | None:
+        """See `Transform`."""
+        if self.on_key:
+            record.key_schema, record.key = self.apply(record.key_schema, record.key, record)
+        else:
+            record.value_schema, record.value = self.apply(
+                record.value_schema, record.value, record
+            )
+        return record
+
+    def apply(self, schema: Schema | None, value: Any, record: Record) -> tuple[Schema | None, Any]:
+        """The new schema and value. Must not change `value` itself."""
+        raise NotImplementedError
+
+    def make_schema(self, schema: Schema) -> Schema:
+        """The schema of the result."""
+        raise NotImplementedError
+
+    def updated(self, schema: Schema) -> Schema:
+        """`make_schema`, cached."""
+        made = self._schemas.get(schema)
+        if made is None:
+            if len(self._schemas) >= 256:
+                self._schemas.clear()
+            try:
+                made = self._schemas[schema] = self.make_schema(schema)
+            except ValueError as error:
+                raise DataError(str(error)) from None
+        return made
+
+    def fields(self, schema: Schema | None, value: Any) -> dict[str, Any]:
+        """A copy of a struct, or of a map without a schema. Raises `DataError` for anything else."""
+        if not isinstance(value, dict) or (schema is not None and schema.type != "struct"):
+            found = "null" if value is None else schema.type if schema else type(value).__name__
+            raise DataError(
+                f"{type(self).__name__.removesuffix('Key')} needs a struct or a JSON object as "
+                f"{'key' if self.on_key else 'value'}, found {found}"
+            )
+        if schema is None:
+            return dict(value)
+        get = value.get
+        if not self._use_defaults:
+            return {name: get(name) for name in schema.by_name}
+        return {
+            name: kind.default if (item := get(name)) is None else item
+            for name, kind in schema.fields
+        }
+
+
+def for_keys(kind: type[PartTransform]) -> type[PartTransform]:
+    """The `$Key` variant."""
+    return type(f"{kind.__name__}Key", (kind,), {"on_key": True, "__module__": kind.__module__})

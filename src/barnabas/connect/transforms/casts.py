@@ -1,0 +1,208 @@
+"""Kafka's transforms that change a value's type.
+
+Where Java's Cast wraps a number around or reads any text as false, this one raises `DataError`.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import date, time
+from decimal import Decimal
+from typing import Any, Final
+
+from barnabas.connect import logical
+from barnabas.connect.config import Setting
+from barnabas.connect.dates import DatePattern
+from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.records import Record
+from barnabas.connect.schema import INTEGER_BITS, TYPES, Schema
+from barnabas.connect.transforms.base import USE_DEFAULTS, PartTransform, for_keys
+
+_TARGETS: Final = TYPES[:8]
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,40}")
+_FLOAT: Final = re.compile(
+    r"\s*[+-]?(NaN|Infinity|([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?)\s*"
+)
+
+
+def _casts(spec: list[str]) -> dict[str | None, str]:
+    """Target types by field; the key None stands for the whole value."""
+    casts: dict[str | None, str] = {}
+    for entry in spec:
+        name, colon, target = entry.rpartition(":")
+        if target.strip().lower() not in _TARGETS:
+            raise ValueError(f"{target!r} is not one of {', '.join(_TARGETS)}")
+        casts[name.strip() if colon else None] = target.strip().lower()
+    if None in casts and len(spec) > 1:
+        raise ValueError("a cast of the whole value must be the only entry")
+    return casts
+
+
+def cast(value: Any, target: str) -> Any:
+    """`value` as a primitive type. Raises `DataError`."""
+    if value is None:
+        return None
+    if not isinstance(value, str | bytes | int | float | Decimal | date | time):
+        raise DataError(f"a {type(value).__name__} can't be cast")
+    if target == "string":
+        return logical.text_of(value)
+    if isinstance(value, date | time):
+        value = logical.to_days(value) if type(value) is date else logical.to_epoch_ms(value)
+    try:
+        if isinstance(value, bytes):
+            raise ValueError
+        if isinstance(value, str):
+            value = _parse(value, target)
+        if target == "boolean":
+            return int(value) != 0
+        if target not in INTEGER_BITS:
+            return logical.to_float32(float(value)) if target == "float32" else float(value)
+        number, limit = int(value), 1 << (INTEGER_BITS[target] - 1)
+    except (ValueError, OverflowError):
+        raise DataError(f"the {type(value).__name__} can't be cast to {target}") from None
+    if not -limit <= number < limit:
+        raise DataError(f"the number is out of range for {target}")
+    return number
+
+
+def _parse(text: str, target: str) -> int | float:
+    if target == "boolean":
+        return ("false", "true").index(text.lower())
+    if not (_INTEGER if target in INTEGER_BITS else _FLOAT).fullmatch(text):
+        raise ValueError
+    return int(text) if target in INTEGER_BITS else float(text)
+
+
+class Cast(PartTransform):
+    """Casts fields, or the whole key or value."""
+
+    settings = (
+        Setting("spec", "list", doc="Pairs of field:type, or one type.", check=_casts),
+        USE_DEFAULTS,
+    )
+
+    def configure(self) -> None:
+        """Read the spec."""
+        self._casts = _casts(self.config["spec"])
+
+    def make_schema(self, schema: Schema) -> Schema:
+        """See `PartTransform`."""
+        if None in self._casts:
+            return _cast_schema(schema, self._casts[None]).replace(doc=schema.doc)
+        fields = [
+            (name, _cast_schema(kind, self._casts[name]) if name in self._casts else kind)
+            for name, kind in schema.fields
+        ]
+        return schema.with_fields(fields, optional=schema.optional)
+
+    def apply(self, schema: Schema | None, value: Any, record: Record) -> tuple[Schema | None, Any]:
+        """See `PartTransform`."""
+        del record
+        if value is None:
+            return schema, value
+        if None in self._casts:
+            return schema and self.updated(schema), cast(value, self._casts[None])
+        fields = self.fields(schema, value)
+        for name, target in self._casts.items():
+            if name is not None and (schema is None or name in fields):
+                try:
+                    fields[name] = cast(fields.get(name), target)
+                except DataError as error:
+                    raise DataError(f"field {name!r}: {error}") from None
+        return schema and self.updated(schema), fields
+
+
+def _cast_schema(schema: Schema, target: str) -> Schema:
+    return Schema(target, schema.optional, cast(schema.default, target))
+
+
+_TIME_SCHEMAS: Final = {
+    "string": Schema.STRING,
+    "unix": Schema.INT64,
+    "Date": Schema.DATE,
+    "Time": Schema.TIME,
+    "Timestamp": Schema.TIMESTAMP,
+}
+_NANOSECONDS: Final = {
+    "seconds": 10**9,
+    "milliseconds": 10**6,
+    "microseconds": 10**3,
+    "nanoseconds": 1,
+}
+
+
+def _divide(number: int, by: int) -> int:
+    """Towards zero, as Java divides."""
+    return number // by if number >= 0 else -(-number // by)
+
+
+class TimestampConverter(PartTransform):
+    """Converts between text, Unix time, Date, Time and Timestamp, in UTC."""
+
+    settings = (
+        Setting("field", "string", "", "The field to convert; the whole value if empty."),
+        Setting("target.type", doc="The type to convert to.", choices=tuple(_TIME_SCHEMAS)),
+        Setting("format", "string", "", "A Java date pattern for text.", check=DatePattern),
+        Setting(
+            "unix.precision",
+            "string",
+            "milliseconds",
+            "The unit of Unix times.",
+            choices=tuple(_NANOSECONDS),
+        ),
+        USE_DEFAULTS,
+    )
+
+    def configure(self) -> None:
+        """Compile the pattern."""
+        self._target = self.config["target.type"]
+        self._pattern = DatePattern(self.config["format"])
+        self._unit = _NANOSECONDS[self.config["unix.precision"]]
+        if self._target == "string" and not self.config["format"]:
+            raise ConfigError("format", "is required with target.type=string")
+
+    def make_schema(self, schema: Schema) -> Schema:
+        """See `PartTransform`."""
+        target, field = _TIME_SCHEMAS[self._target], self.config["field"]
+        if not field:
+            return target.as_optional(schema.optional)
+        fields = [
+            (n, target.as_optional(k.optional) if n == field else k) for n, k in schema.fields
+        ]
+        return schema.with_fields(fields, optional=schema.optional)
+
+    def apply(self, schema: Schema | None, value: Any, record: Record) -> tuple[Schema | None, Any]:
+        """See `PartTransform`."""
+        del record
+        field = self.config["field"]
+        if not field or value is None:
+            value = self._convert(value)
+        else:
+            value = self.fields(schema, value)
+            if schema is None or field in value:
+                value[field] = self._convert(value.get(field))
+        return schema and self.updated(schema), value
+
+    def _convert(self, value: Any) -> Any:
+        if value is None:
+            return None
+        if isinstance(value, str):
+            if not self.config["format"]:
+                raise DataError("TimestampConverter needs a format to read text")
+            value = self._pattern.parse(value)
+        if isinstance(value, date | time):
+            ms = logical.to_epoch_ms(value)
+        elif type(value) is int:
+            ms = _divide(value * self._unit, 10**6)
+        else:
+            raise DataError(f"a {type(value).__name__} is not a timestamp")
+        if self._target == "unix":
+            return _divide(ms * 10**6, self._unit)
+        at = logical.from_epoch_ms(ms)
+        if self._target == "string":
+            return self._pattern.format(at)
+        return at.date() if self._target == "Date" else at.time() if self._target == "Time" else at
+
+
+CastKey = for_keys(Cast)
+TimestampConverterKey = for_keys(TimestampConverter)

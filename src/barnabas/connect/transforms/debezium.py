@@ -1,0 +1,115 @@
+"""Debezium's ExtractNewRecordState: a change event becomes the row that it leaves."""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from barnabas.connect.config import Setting
+from barnabas.connect.errors import DataError
+from barnabas.connect.records import Record
+from barnabas.connect.schema import Schema
+from barnabas.connect.transforms.base import USE_DEFAULTS, PartTransform
+
+DELETED: Final = "__deleted"
+_MODES: Final = ("drop", "tombstone", "rewrite", "rewrite-with-tombstone", "delete-to-tombstone")
+_TOP: Final = ("op", "ts_ms", "ts_us", "ts_ns")
+_TRANSACTION: Final = ("id", "total_order", "data_collection_order")
+
+
+class _Reference(NamedTuple):
+    """A field of the envelope, and its new name."""
+
+    struct: str | None
+    field: str
+    name: str
+
+    def value(self, envelope: dict[str, Any]) -> Any:
+        return ((envelope.get(self.struct) or {}) if self.struct else envelope).get(self.field)
+
+    def schema(self, envelope: Schema) -> Schema:
+        holder = envelope.by_name.get(self.struct) if self.struct else envelope
+        if holder is None or self.field not in holder.by_name:
+            raise DataError(f"the change event has no field {self.field!r}")
+        return holder.by_name[self.field].replace(optional=True, default=None)
+
+
+def _references(specs: list[str], prefix: str) -> list[_Reference]:
+    made = []
+    for spec in specs:
+        path, _, renamed = spec.partition(":")
+        struct, _, field = path.rpartition(".")
+        if not struct and field not in _TOP:
+            struct = "transaction" if field in _TRANSACTION else "source"
+        made.append(_Reference(struct or None, field, prefix + (renamed or path.replace(".", "_"))))
+    return made
+
+
+class ExtractNewRecordState(PartTransform):
+    """See the module. Records that are not change events pass unchanged."""
+
+    settings = (
+        Setting(
+            "delete.tombstone.handling.mode",
+            "string",
+            "tombstone",
+            "What becomes of a delete and of the tombstone after it.",
+            choices=_MODES,
+        ),
+        Setting(
+            "delete.handling.mode", "string", None, "Older.", choices=("drop", "rewrite", "none")
+        ),
+        Setting("drop.tombstones", "boolean", None, "Older."),
+        Setting("add.fields", "list", (), "Fields of the event to add: op,table,source.ts_ms:at."),
+        Setting("add.fields.prefix", "string", "__", "The prefix of added fields."),
+        Setting("add.headers", "list", (), "Fields of the event to add as headers."),
+        Setting("add.headers.prefix", "string", "__", "The prefix of added headers."),
+        Setting("route.by.field", "string", "", "A column whose value becomes the topic."),
+        USE_DEFAULTS,
+    )
+
+    def configure(self) -> None:
+        """Reduce the old and new settings to what happens to deletes and to tombstones."""
+        config, mode = self.config, self.config["delete.tombstone.handling.mode"]
+        self._fields = _references(config["add.fields"], config["add.fields.prefix"])
+        self._headers = _references(config["add.headers"], config["add.headers.prefix"])
+        self._deletes = "rewrite" if "rewrite" in mode else "drop" if mode == "drop" else "none"
+        self._keep_tombstones = mode == "rewrite-with-tombstone"
+        old = config["delete.handling.mode"], config["drop.tombstones"]
+        if old != (None, None) and "delete.tombstone.handling.mode" not in config.raw:
+            self._deletes, self._keep_tombstones = old[0] or "drop", old[1] is False
+
+    def make_schema(self, schema: Schema) -> Schema:
+        """The row's schema, from the envelope's."""
+        row = schema.by_name["after"]
+        added = [(each.name, each.schema(schema)) for each in self._fields]
+        if self._deletes == "rewrite":
+            added.append((DELETED, Schema.STRING.as_optional()))
+        return row.with_fields([*row.fields, *added]) if added else row
+
+    def __call__(self, record: Record) -> Record | None:
+        """See `Transform`."""
+        event, schema = record.value, record.value_schema
+        if event is None:
+            return record if self._keep_tombstones else None
+        if not isinstance(event, dict) or not {"op", "source"} <= event.keys():
+            return record
+        if schema is not None and "after" not in schema.by_name:
+            return record
+        deleted = event["op"] == "d"
+        if event["op"] in ("t", "m") or (deleted and self._deletes == "drop"):
+            return None
+        if self._headers:
+            added = ((each.name, each.value(event)) for each in self._headers)
+            record.headers = [*record.headers, *added]
+        row = event.get("before" if deleted else "after") or {}
+        if self.config["route.by.field"] and row.get(self.config["route.by.field"]) is not None:
+            record.topic = str(row[self.config["route.by.field"]])
+        if deleted and self._deletes == "none":
+            record.value_schema = record.value = None
+            return record
+        row = self.fields(schema and schema.by_name["after"], row)
+        row.update((each.name, each.value(event)) for each in self._fields)
+        if self._deletes == "rewrite":
+            row[DELETED] = str(deleted).lower()
+        record.value_schema, record.value = schema and self.updated(schema), row
+        return record
