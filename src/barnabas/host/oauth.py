@@ -1,0 +1,194 @@
+"""OAuth over HTTP: a client's access tokens, and the keys that a node checks them with."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import threading
+from base64 import b64encode, urlsafe_b64decode
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+from urllib.parse import unquote, urlencode, urlsplit
+
+from barnabas.host.http import HttpFailed, HttpRequest, exchange
+from barnabas.host.keystores import client_context
+from barnabas.security.errors import LoginFailed
+from barnabas.security.settings import SaslSettings, TlsSettings
+
+TIMEOUT_MS: Final = 8_000
+MAX_BYTES: Final = 1024 * 1024
+#: A token is renewed after this part of its life.
+RENEW_AFTER: Final = 0.8
+MAX_CACHED: Final = 64
+_ALGORITHMS: Final = [*(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA"]
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """An access token, and when to get the next (ms since the epoch)."""
+
+    value: str = field(repr=False)
+    renew_ms: int
+    extensions: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+
+
+_tokens: dict[SaslSettings, Token] = {}
+_tokens_lock: Final = threading.Lock()
+
+
+def access_token(settings: SaslSettings, now_ms: int) -> Token:
+    """A valid token, shared by all connections with these settings. Blocks.
+
+    Raises `LoginFailed` if the credentials are refused, and `OSError` if asking again may help.
+    """
+    token = _tokens.get(settings)
+    if token is None or now_ms >= token.renew_ms:
+        value, end_ms, extensions = _call(settings) if settings.token_callback else _ask(settings, now_ms)
+        end_ms = end_ms or _expiry_ms(value) or now_ms
+        token = Token(value, now_ms + int((end_ms - now_ms) * RENEW_AFTER), tuple(extensions.items()))
+        with _tokens_lock:
+            if len(_tokens) >= MAX_CACHED:
+                _tokens.clear()
+            _tokens[settings] = token
+    return token
+
+
+def forget_token(settings: SaslSettings) -> None:
+    """A broker has refused the token: the next login gets a new one."""
+    _tokens.pop(settings, None)
+
+
+def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
+    """confluent-kafka's `oauth_cb(config) -> (token, expiry[, principal, extensions])`. The argument
+    is optional, a bare token will do, and the expiry may be in seconds or milliseconds."""
+    callback: Any = settings.token_callback
+    try:
+        result = callback(settings.callback_config) if inspect.signature(callback).parameters else callback()
+        result = asyncio.run(result) if inspect.iscoroutine(result) else result
+    except Exception as error:
+        raise LoginFailed(f"oauth_cb raised {type(error).__name__}: {error}") from error
+    parts = (result, 0) if isinstance(result, str) else result
+    if not (isinstance(parts, Sequence) and len(parts) >= 2 and isinstance(parts[0], str) and isinstance(parts[1], int | float)):
+        raise LoginFailed("oauth_cb must return a token, or (token, expiry in seconds since the epoch)")
+    end_ms = int(parts[1] if parts[1] > 1e11 else parts[1] * 1000)
+    return parts[0], end_ms, (parts[3] if len(parts) > 3 else None) or {}
+
+
+def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, str]]:
+    """The client credentials grant (RFC 6749, 4.4), or the content of a file: URL."""
+    url = settings.token_url or ""
+    if url.startswith("file:"):
+        return _fetch(url, None)[1].decode(errors="replace").strip(), now_ms, {}
+    login = b64encode(f"{settings.username or ''}:{settings.password or ''}".encode()).decode()
+    form = {"grant_type": "client_credentials", **({"scope": settings.scope} if settings.scope else {})}
+    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/x-www-form-urlencoded", "Accept": "application/json"}
+    status, body = _fetch(url, settings.token_ca_location, headers, urlencode(form).encode())
+    if status >= 500 or status == 429:
+        raise OSError(f"the token endpoint answered with HTTP status {status}")
+    answer = _json_object(body)
+    value, seconds = answer.get("access_token") or answer.get("id_token"), answer.get("expires_in")
+    if status != 200 or not isinstance(value, str):
+        raise LoginFailed(
+            f"the token endpoint gave no token (HTTP status {status}): check its URL, the client's id and secret, and the scope"
+        )
+    return value, _expiry_ms(value) or (now_ms + 1000 * seconds if isinstance(seconds, int) else 0), {}
+
+
+def _expiry_ms(token: str) -> int:
+    """The `exp` claim of a JWT; 0 for another kind of token."""
+    try:
+        return int(_json_object(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] * 1000)
+    except (LookupError, TypeError, ValueError, OverflowError):
+        return 0
+
+
+def _json_object(data: bytes) -> dict[str, Any]:
+    try:
+        found = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def _fetch(url: str, ca: str | None, headers: Mapping[str, str] | None = None, body: bytes | None = None) -> tuple[int, bytes]:
+    """Raises `OSError`."""
+    parts = urlsplit(url)
+    if parts.scheme == "file":
+        with open(unquote(parts.path), "rb") as file:
+            return 200, file.read(MAX_BYTES)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise OSError("an OAuth URL must begin with https://, http:// or file:")
+    secure = parts.scheme == "https"
+    request = HttpRequest(
+        secure,
+        parts.hostname,
+        parts.port or (443 if secure else 80),
+        "GET" if body is None else "POST",
+        (parts.path or "/") + (f"?{parts.query}" if parts.query else ""),
+        headers or {},
+        body,
+    )
+    context = client_context(TlsSettings(truststore_location=ca)) if secure else None
+    try:
+        answer = exchange(request, timeout_ms=TIMEOUT_MS, max_bytes=MAX_BYTES, context=context)
+    except HttpFailed as error:
+        raise OSError(f"{parts.hostname} did not answer: {error}") from None
+    return answer.status, answer.body
+
+
+class JwtValidator:
+    """Checks tokens against the public keys of a JWKS URL. Unsigned tokens never pass."""
+
+    def __init__(self, url: str, *, ca: str | None, issuer: str | None, audience: Sequence[str], subject_claim: str, skew_s: int) -> None:
+        self._url = url
+        self._ca = ca
+        self._issuer = issuer
+        self._audience = list(audience) or None
+        self._subject_claim = subject_claim
+        self._skew_s = skew_s
+        self._keys: dict[str | None, Any] = {}
+        #: A token named a key that is not known: the provider may have a new one.
+        self.stale = False
+
+    def refresh(self) -> None:
+        """Fetch the keys. Blocks. Raises `OSError`, and keeps the old keys then."""
+        import jwt
+
+        status, body = _fetch(self._url, self._ca)
+        try:
+            found = jwt.PyJWKSet.from_dict(_json_object(body)).keys
+        except (jwt.PyJWTError, AttributeError, TypeError, ValueError):
+            found = []
+        keys = {k.key_id: k.key for k in found if k.key_type != "oct" and k.public_key_use != "enc"}
+        if not keys:
+            raise OSError(f"there is no public signing key in the answer (HTTP status {status})")
+        self._keys, self.stale = keys, False
+
+    def validate(self, token: str) -> tuple[str, int]:
+        """A token's subject and expiry (ms since the epoch). Raises `LoginFailed`."""
+        import jwt
+
+        try:
+            key_id = jwt.get_unverified_header(token).get("kid")
+            if key_id is None and len(self._keys) == 1:
+                (key_id,) = self._keys
+            if key_id not in self._keys:
+                self.stale = True
+                raise LoginFailed("the token is signed with an unknown key")
+            claims = jwt.decode(
+                token,
+                self._keys[key_id],
+                _ALGORITHMS,
+                options={"require": ["exp", "iat", self._subject_claim]},
+                audience=self._audience,
+                issuer=self._issuer,
+                leeway=self._skew_s,
+            )
+            subject, end_ms = claims[self._subject_claim], int(float(claims["exp"]) * 1000)
+        except (jwt.PyJWTError, TypeError, ValueError, OverflowError, RecursionError) as error:
+            raise LoginFailed(f"the token is not valid ({type(error).__name__})") from None
+        if not isinstance(subject, str) or not subject:
+            raise LoginFailed(f"the token's claim {self._subject_claim} is no name")
+        return subject, end_ms

@@ -1,0 +1,224 @@
+"""TLS and SASL settings of one side of a connection, read from Java's names and librdkafka's."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from barnabas.security.errors import SecurityConfigError
+from barnabas.security.jaas import parse_jaas
+
+#: Security protocols, in the order of their numbers in registrations.
+PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+CLIENT_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI")
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """Where keys and certificates come from. Stores are told apart by content, not by type."""
+
+    keystore_location: str | None = None
+    keystore_password: str | None = field(default=None, repr=False)
+    key_location: str | None = None
+    key_pem: str | None = field(default=None, repr=False)
+    key_password: str | None = field(default=None, repr=False)
+    certificate_location: str | None = None
+    certificate_pem: str | None = field(default=None, repr=False)
+    truststore_location: str | None = None
+    truststore_password: str | None = field(default=None, repr=False)
+    truststore_pem: str | None = field(default=None, repr=False)
+    crl_location: str | None = None
+    protocols: str | None = None
+    cipher_suites: str | None = None
+    verify: bool = True
+    check_hostname: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class SaslSettings:
+    """How a client logs in. With OAuth, `username` and `password` are the client's id and secret."""
+
+    mechanism: str
+    username: str | None = None
+    password: str | None = field(default=None, repr=False)
+    delegation_token: bool = False
+    token_url: str | None = field(default=None, repr=False)
+    scope: str | None = None
+    extensions: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    token_callback: Callable[..., object] | None = None
+    callback_config: str | None = field(default=None, repr=False)
+    #: The CA of the token endpoint, if it is not one of the system's.
+    token_ca_location: str | None = None
+    kerberos_service: str = "kafka"
+    kerberos_principal: str | None = None
+    kerberos_keytab: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ClientSecurity:
+    """A client's TLS and SASL; both are None for PLAINTEXT."""
+
+    tls: TlsSettings | None = None
+    sasl: SaslSettings | None = None
+
+
+_TLS: Final = {
+    "keystore_location": ("ssl.keystore.location",),
+    "keystore_password": ("ssl.keystore.password",),
+    "key_location": ("ssl.key.location",),
+    "key_pem": ("ssl.keystore.key", "ssl.key.pem"),
+    "key_password": ("ssl.key.password",),
+    "certificate_location": ("ssl.certificate.location",),
+    "certificate_pem": ("ssl.keystore.certificate.chain", "ssl.certificate.pem"),
+    "truststore_location": ("ssl.truststore.location", "ssl.ca.location"),
+    "truststore_password": ("ssl.truststore.password",),
+    "truststore_pem": ("ssl.truststore.certificates", "ssl.ca.pem"),
+    "crl_location": ("ssl.crl.location",),
+    "protocols": ("ssl.enabled.protocols",),
+    "cipher_suites": ("ssl.cipher.suites",),
+}
+_OAUTH: Final = "sasl.oauthbearer."
+_SASL: Final = {
+    "mechanism": ("sasl.mechanism", "sasl.mechanisms"),
+    "username": ("sasl.username", f"{_OAUTH}client.credentials.client.id", f"{_OAUTH}client.id"),
+    "password": ("sasl.password", f"{_OAUTH}client.credentials.client.secret", f"{_OAUTH}client.secret"),
+    "token_url": (f"{_OAUTH}token.endpoint.url",),
+    "scope": (f"{_OAUTH}scope",),
+    "callback_config": (f"{_OAUTH}config",),
+    "token_ca_location": ("https.ca.location",),
+    "kerberos_service": ("sasl.kerberos.service.name",),
+    "kerberos_principal": ("sasl.kerberos.principal",),
+    "kerberos_keytab": ("sasl.kerberos.keytab",),
+}
+#: Options of a JAAS entry, by the field that they fill.
+_JAAS: Final = {
+    "username": ("username", "clientId"),
+    "password": ("password", "clientSecret"),
+    "scope": ("scope",),
+    "token_ca_location": ("ssl.truststore.location",),
+    "kerberos_service": ("serviceName",),
+    "kerberos_principal": ("principal",),
+    "kerberos_keytab": ("keyTab",),
+}
+_IDENTIFICATION: Final = "ssl.endpoint.identification.algorithm"
+_VERIFICATION: Final = "enable.ssl.certificate.verification"
+_CLASSES: Final = (
+    "sasl.client.callback.handler.class",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    f"{_OAUTH}jwt.retriever.class",
+    "ssl.engine.factory.class",
+)
+#: Every client setting that `client_security` reads.
+CLIENT_NAMES: Final = (
+    "security.protocol",
+    "sasl.jaas.config",
+    "oauth_cb",
+    f"{_OAUTH}extensions",
+    f"{_OAUTH}method",
+    _IDENTIFICATION,
+    _VERIFICATION,
+    *_CLASSES,
+    *(name for table in (_TLS, _SASL) for names in table.values() for name in names),
+)
+
+
+def client_security(given: Mapping[str, object]) -> ClientSecurity:
+    """What a client's settings ask for. Raises `SecurityConfigError`.
+
+    As in Kafka, TLS and SASL settings have no effect unless `security.protocol` names them.
+    """
+    protocol = (_text(given, "security.protocol") or "PLAINTEXT").strip().upper()
+    if protocol not in PROTOCOLS:
+        raise SecurityConfigError(f"security.protocol: {protocol!r} is none of {', '.join(PROTOCOLS)}")
+    for name in _CLASSES if protocol != "PLAINTEXT" else ():
+        value = _text(given, name) or ""
+        if value and not value.startswith("org.apache.kafka.common.security."):
+            raise SecurityConfigError(
+                f"{name}={value}: a Java class cannot run here. For tokens, as with MSK IAM, use "
+                "sasl.mechanism=OAUTHBEARER and give a function as oauth_cb."
+            )
+    return ClientSecurity(
+        tls_settings(given) if protocol.endswith("SSL") else None,
+        _sasl_settings(given) if protocol.startswith("SASL") else None,
+    )
+
+
+def tls_settings(given: Mapping[str, object]) -> TlsSettings:
+    """The TLS settings among a client's or a listener's. Raises `SecurityConfigError`."""
+    algorithm = str(given.get(_IDENTIFICATION, "https")).strip().lower()
+    verify = str(given.get(_VERIFICATION, True)).strip().lower()
+    if algorithm not in ("https", "none", ""):
+        raise SecurityConfigError(f"{_IDENTIFICATION}: {algorithm!r} is neither https nor none")
+    if verify not in ("true", "false"):
+        raise SecurityConfigError(f"{_VERIFICATION}: {verify!r} is neither true nor false")
+    fields = _fields(given, _TLS)
+    if fields.get("truststore_location") == "probe":  # librdkafka: the system's
+        del fields["truststore_location"]
+    return TlsSettings(**fields, verify=verify == "true", check_hostname=algorithm == "https")
+
+
+def _sasl_settings(given: Mapping[str, object]) -> SaslSettings:
+    jaas = _text(given, "sasl.jaas.config")
+    options = parse_jaas(jaas).options if jaas else {}
+    fields = _fields(options, _JAAS) | _fields(given, _SASL)
+    mechanism = fields["mechanism"] = fields.get("mechanism", "GSSAPI").strip().upper()
+    callback = given.get("oauth_cb")
+    if mechanism not in CLIENT_MECHANISMS:
+        raise SecurityConfigError(
+            f"sasl.mechanism: {mechanism!r} is none of {', '.join(CLIENT_MECHANISMS)}"
+        )
+    if callback is not None and not callable(callback):
+        raise SecurityConfigError("oauth_cb must be a function that returns a token")
+    if mechanism == "OAUTHBEARER":
+        if callback is None and "token_url" not in fields:
+            raise SecurityConfigError(f"OAUTHBEARER needs {_OAUTH}token.endpoint.url or oauth_cb")
+    elif mechanism == "GSSAPI":
+        if "password" in fields:
+            raise SecurityConfigError(
+                "a password needs sasl.mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
+            )
+    elif not {"username", "password"} <= fields.keys():
+        raise SecurityConfigError(
+            f"{mechanism} needs sasl.username and sasl.password, or both in sasl.jaas.config"
+        )
+    return SaslSettings(
+        **fields,
+        delegation_token=options.get("tokenauth", "").lower() == "true",
+        extensions=_extensions(options, _text(given, f"{_OAUTH}extensions") or ""),
+        token_callback=callback,
+    )
+
+
+def _extensions(options: Mapping[str, str], listed: str) -> tuple[tuple[str, str], ...]:
+    pairs = [(k.removeprefix("extension_"), v) for k, v in options.items() if k.startswith("extension_")]
+    for entry in filter(None, listed.split(",")):
+        key, _, value = entry.partition("=")
+        pairs.append((key.strip(), value.strip()))
+    if not all(re.fullmatch("[A-Za-z]+", k) and k != "auth" and "\x01" not in v for k, v in pairs):
+        raise SecurityConfigError("the name of an OAuth extension has letters only, and is not auth")
+    return tuple(pairs)
+
+
+def _fields(given: Mapping[str, object], table: Mapping[str, tuple[str, ...]]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for target, names in table.items():
+        values = {name: value for name in names if (value := _text(given, name))}
+        if len(set(values.values())) > 1:
+            raise SecurityConfigError(f"{' and '.join(values)} are the same setting: give one")
+        if values:
+            found[target] = next(iter(values.values()))
+    return found
+
+
+def _text(given: Mapping[str, object], name: str) -> str | None:
+    value = given.get(name)
+    if isinstance(value, list | tuple):
+        return ",".join(map(str, value))
+    if hasattr(value, "__fspath__"):
+        return str(value)
+    if value is not None and not isinstance(value, str):
+        raise SecurityConfigError(f"{name} must be text, not {type(value).__name__}")
+    return value
