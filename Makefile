@@ -64,7 +64,7 @@ bench: interop-setup ## The headline figures beside Apache Kafka: benchmarks/RES
 soak: interop-setup ## The long runs: seeds, crash images, swaps (PART=sim: one folder; MINUTES=240)
 	$(PYTEST) -m soak --minutes $(MINUTES) --timeout 3600 --durations 20 tests/$(PART) $(ARGS)
 
-demo: interop-setup ## 336,776 flights through the node, a kill -9 in the middle (examples/flights)
+demo: $(VENV)/.dev ## 336,776 flights through three nodes, the leader killed half-way (examples/flights)
 	$(NATIVELY) $(BIN)/python -m examples.flights $(ARGS)
 
 dist: $(VENV)/.dev ## Build the source archive and the wheels into dist/ (COMPILED=1: one for this machine, too)

@@ -15,6 +15,7 @@ _PLACES = {
     "BlockingDeliveries": "barnabas.client.producer.blocking_engine",
     "BlockingDelivery": "barnabas.client.producer.blocking_engine",
     "BufferFull": "barnabas.client.errors",
+    "AuthenticationFailed": "barnabas.client.errors",
     "CannotConnect": "barnabas.client.errors",
     "ClientError": "barnabas.client.errors",
     "Column": "barnabas.client.column",

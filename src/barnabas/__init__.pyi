@@ -8,6 +8,7 @@ from barnabas.client.consumer.records import Batch as Batch
 from barnabas.client.consumer.records import Event as Event
 from barnabas.client.consumer.running import RebalanceListener as RebalanceListener
 from barnabas.client.errors import AlreadyCommitted as AlreadyCommitted
+from barnabas.client.errors import AuthenticationFailed as AuthenticationFailed
 from barnabas.client.errors import BufferFull as BufferFull
 from barnabas.client.errors import CannotConnect as CannotConnect
 from barnabas.client.errors import ClientError as ClientError

@@ -8,6 +8,7 @@ from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.client.admin.errors import AdminError, item_text
 from barnabas.client.errors import (
+    AuthenticationFailed,
     CannotConnect,
     ClientError,
     DeliveryFailed,
@@ -58,6 +59,12 @@ def _explained(error: Exception) -> Failure | None:
         return Failure(f"{error}.", Exit.USAGE, "Raise the limit with -X max.request.size=BYTES.")
     if isinstance(error, UnicodeEncodeError):
         return Failure("An argument is not valid UTF-8, or the output cannot show it.", Exit.USAGE)
+    if isinstance(error, AuthenticationFailed):
+        return Failure(
+            f"Cannot log in: {str(error).rstrip('.')}.",
+            Exit.CANNOT_CONNECT,
+            "Give the client's security settings with --command-config FILE or -X NAME=VALUE.",
+        )
     if isinstance(error, CannotConnect):
         return Failure(
             f"Cannot connect: {error}.",

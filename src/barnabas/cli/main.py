@@ -34,6 +34,7 @@ _COMMANDS = {
         "barnabas.cli.commands.cluster",
         "Describe the cluster: brokers, quorum, features.",
     ),
+    "streams": ("barnabas.cli.commands.streams", "Run, describe and reset stream applications."),
     "bench": ("barnabas.cli.commands.bench", "Measure throughput and latency."),
     "doctor": ("barnabas.cli.commands.doctor", "Find what is wrong or risky, with the fix."),
     "health": ("barnabas.cli.commands.health", "Ask a node whether it is alive and ready."),

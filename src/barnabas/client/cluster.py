@@ -11,7 +11,13 @@ from barnabas.client.backoff import backoff_ms
 from barnabas.client.config import ClientConfig
 from barnabas.client.connection import Connection
 from barnabas.client.dialer import Dialer
-from barnabas.client.errors import CannotConnect, ClientError, ConnectionLost, error_code
+from barnabas.client.errors import (
+    AuthenticationFailed,
+    CannotConnect,
+    ClientError,
+    ConnectionLost,
+    error_code,
+)
 from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.retry_log import RetryLog
 from barnabas.ports import Ports
@@ -139,7 +145,7 @@ class Cluster:
 
     async def _open_any(self) -> Connection:
         known = [(node.host, node.port) for node in self.metadata.nodes.values()]
-        failures: list[str] = []
+        failures: list[CannotConnect] = []
         try:
             again = self._bootstrap if self.config.rebootstrap or not known else ()
             addresses = dict.fromkeys([*known, *again])
@@ -148,12 +154,14 @@ class Cluster:
                 try:
                     self._seed = await self._dialer.open(host, port)
                 except CannotConnect as error:
-                    failures.append(str(error))
+                    failures.append(error)
                 else:
                     return self._seed
         finally:
             self._opening.pop(_ANY, None)
-        raise CannotConnect("; ".join(failures) or "no bootstrap address")
+        refused = any(isinstance(each, AuthenticationFailed) for each in failures)
+        kind = AuthenticationFailed if refused else CannotConnect
+        raise kind("; ".join(map(str, failures)) or "no bootstrap address")
 
     def _forget_nodes(self) -> None:
         """Begin anew with the bootstrap addresses, because a node says so (KIP-1102)."""
@@ -197,8 +205,8 @@ class Cluster:
             except KafkaError as error:
                 if not error.code.retriable or clock.monotonic_ms() >= deadline:
                     raise
-            except ClientError:
-                if clock.monotonic_ms() >= deadline:
+            except ClientError as error:
+                if isinstance(error, AuthenticationFailed) or clock.monotonic_ms() >= deadline:
                     raise
             await clock.sleep(self.pause_ms(failures))
             failures += 1

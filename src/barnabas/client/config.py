@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from barnabas.records.compression import Codec
+from barnabas.security.settings import ClientSecurity
 
 PARTITION_FETCH_BYTES = 1_048_576
 """Kafka's default of max.partition.fetch.bytes."""
@@ -31,6 +32,7 @@ class ClientConfig:
     """How long a call is repeated after retriable errors (Kafka: default.api.timeout.ms)."""
     max_response_bytes: int = 128 * 1024 * 1024
     """A longer response ends the connection; Kafka's clients have no such bound."""
+    security: ClientSecurity = ClientSecurity()  # noqa: RUF009 (frozen)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar, cast
 
 from barnabas import __version__
 from barnabas.client.config import ClientConfig
 from barnabas.client.errors import (
+    AuthenticationFailed,
     BrokeProtocol,
     CannotConnect,
     ClientError,
@@ -18,7 +19,8 @@ from barnabas.client.errors import (
 )
 from barnabas.client.exchange import Exchange, fallback_version
 from barnabas.client.old_brokers import must_split, send_split
-from barnabas.ports import Buffer, Ports, Timer, Transport
+from barnabas.ports import Buffer, Ports, StreamProtocol, Timer, Transport
+from barnabas.security.errors import LoginFailed, SecurityConfigError, TlsFailed
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
@@ -30,6 +32,26 @@ Callback = Callable[[Message | None, Exception | None], None]
 """Called exactly once, on the loop: with the response, or with the reason why there is none."""
 
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
+#: The part of a session's lifetime after which the next request is preceded by a new login.
+REAUTHENTICATE_AFTER: Final = 0.85
+#: A new login waits behind earlier requests, and a JoinGroup may take minutes.
+BEHIND_OTHERS_MS: Final = 600_000
+_TLS_ALERT: Final = b"\x15\x03"
+
+
+def _pending() -> tuple[asyncio.Future[Message], Callback]:
+    """A future, and the callback that settles it."""
+    future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
+
+    def settle(message: Message | None, error: Exception | None) -> None:
+        if future.done():
+            return
+        if error is not None:
+            future.set_exception(error)
+        elif message is not None:
+            future.set_result(message)
+
+    return future, settle
 
 
 class _Call:
@@ -53,6 +75,7 @@ class Connection:
     def __init__(self, ports: Ports, config: ClientConfig, host: str, port: int) -> None:
         self.host = host
         self.port = port
+        self._ports = ports
         self._clock = ports.clock
         self._call_later = ports.network.call_later
         self._config = config
@@ -70,6 +93,12 @@ class Connection:
         self._rest: Timer | None = None
         self._rest_until_ms = 0
         self._held: list[Sequence[Buffer]] = []
+        self._responses = 0
+        self._peer_closed = False
+        #: When to log in again (monotonic ms), and the requests that wait until that is done.
+        self._reauthenticate_ms: int | None = None
+        self._reauthenticating: asyncio.Task[None] | None = None
+        self._behind_login: list[tuple[Callable[[], None], Callback]] | None = None
         self.features: dict[str, int] = {}
         """Finalised feature levels of the cluster, as the node listed them."""
 
@@ -90,8 +119,15 @@ class Connection:
         ) / 1000
         try:
             async with asyncio.timeout(setup_s):
-                await ports.network.connect(host, port, lambda: self)
+                protocol = await self._secured()
+                await ports.network.connect(host, port, lambda: protocol)
                 await self._negotiate()
+                await self._log_in()
+        except (LoginFailed, SecurityConfigError) as error:
+            self.close()
+            raise AuthenticationFailed(f"{host}:{port}: {error}") from None
+        except AuthenticationFailed:
+            raise
         except TimeoutError:
             self.close()
             raise CannotConnect(f"{host}:{port} did not answer within {setup_s:g} s") from None
@@ -104,6 +140,74 @@ class Connection:
             self.close()
             raise
         return self
+
+    async def _secured(self) -> StreamProtocol:
+        """This connection, behind TLS if the settings ask for it."""
+        settings = self._config.security.tls
+        if settings is None:
+            return self
+        from barnabas.host.keystores import client_context
+        from barnabas.host.tls import TlsStream
+
+        context = await self._ports.executor.run(partial(client_context, settings))
+        return TlsStream(self, context, self.host)
+
+    async def _log_in(self) -> None:
+        settings = self._config.security.sasl
+        if settings is None:
+            return
+        from barnabas.client.sasl import Login
+
+        def ask(request: Message, response: type[Message]) -> Awaitable[Message]:
+            future, settle = _pending()
+            self._send(
+                request,
+                response,
+                settle,
+                BEHIND_OTHERS_MS if self._exchange.outstanding else None,
+                None,
+            )
+            return future
+
+        lifetime_ms = await Login(self._ports, settings, self.host, ask).run()
+        due_ms = self._clock.monotonic_ms() + int(lifetime_ms * REAUTHENTICATE_AFTER)
+        self._reauthenticate_ms = due_ms if lifetime_ms > 0 else None
+
+    async def _reauthenticate(self) -> None:
+        try:
+            await self._log_in()
+        except (LoginFailed, OSError, ClientError, KafkaError, ValueError) as error:
+            # A new connection logs in anew, and reports the cause if it stays.
+            self._fail(
+                ConnectionLost(f"{self.host}:{self.port}: re-authentication failed: {error}")
+            )
+        waiting, self._behind_login = self._behind_login or [], None
+        for send, callback in waiting:
+            try:
+                send()
+            except KafkaError as error:
+                callback(None, error)
+
+    @property
+    def turned_away(self) -> bool:
+        """Whether the node closed it at its first request, as a listener does that wants a login."""
+        return self._error is not None and self._responses == 1 and self._peer_closed
+
+    async def check_no_login_needed(self) -> None:
+        """Ask whether the listener has SASL. Raises `AuthenticationFailed` if so, and `ClientError`."""
+        from barnabas.wire.messages.sasl_handshake_request import SaslHandshakeRequest
+        from barnabas.wire.messages.sasl_handshake_response import SaslHandshakeResponse
+
+        if self._config.security.sasl is not None or not self.supports(SaslHandshakeRequest):
+            return
+        answer = await self.request(SaslHandshakeRequest(""), SaslHandshakeResponse)
+        if answer.error_code == ErrorCode.UNSUPPORTED_SASL_MECHANISM:
+            self.close()
+            protocol = "SASL_SSL" if self._config.security.tls else "SASL_PLAINTEXT"
+            raise AuthenticationFailed(
+                f"{self.host}:{self.port} needs a login: set security.protocol={protocol}, "
+                f"sasl.mechanism to one of {answer.mechanisms[:10]}, and the credentials"
+            )
 
     async def _negotiate(self) -> None:
         version: int | None = ApiVersionsRequest.VERSIONS[1]
@@ -130,7 +234,7 @@ class Connection:
     @property
     def outstanding(self) -> int:
         """How many requests wait for their response."""
-        return self._exchange.outstanding
+        return self._exchange.outstanding + len(self._behind_login or ())
 
     def use_spares(self, spares: Spares) -> None:
         """Large responses take their memory from there from now on."""
@@ -158,6 +262,25 @@ class Connection:
 
         Raises `UnsupportedVersion` or `KafkaError` when the request can't be written.
         """
+        due_ms = self._reauthenticate_ms
+        if due_ms is None or self._error is not None or self._clock.monotonic_ms() < due_ms:
+            self._send(request, response, callback, timeout_ms, version)
+            return
+        if self._behind_login is None:
+            self._behind_login = []
+            self._reauthenticating = asyncio.ensure_future(self._reauthenticate())
+        self._behind_login.append(
+            (partial(self._send, request, response, callback, timeout_ms, version), callback)
+        )
+
+    def _send(
+        self,
+        request: Message,
+        response: type[Message] | None,
+        callback: Callback,
+        timeout_ms: int | None,
+        version: int | None,
+    ) -> None:
         if self._error is not None or self._transport is None:
             callback(None, self._error or ConnectionLost("not connected"))
             return
@@ -223,16 +346,7 @@ class Connection:
             if must_split(request, used):
                 send = partial(self.request, response=response, timeout_ms=timeout_ms, version=used)
                 return cast(Response, await send_split(request, send))
-        future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
-
-        def settle(message: Message | None, error: Exception | None) -> None:
-            if future.done():
-                return
-            if error is not None:
-                future.set_exception(error)
-            elif message is not None:
-                future.set_result(message)
-
+        future, settle = _pending()
         self.send(request, response, settle, timeout_ms=timeout_ms, version=version)
         return cast(Response, await future)
 
@@ -261,6 +375,11 @@ class Connection:
             call.timer.cancel()
             call.callback(None, error)
         self._release_unsent(error)
+        waiting, self._behind_login = self._behind_login or [], None
+        for _, callback in waiting:
+            callback(None, error)
+        if self._reauthenticating is not None:
+            self._reauthenticating.cancel()
 
     # -- ports.StreamProtocol --
 
@@ -284,8 +403,15 @@ class Connection:
             else:
                 replies = self._exchange.receive(self._buffer[:nbytes])
         except ProtocolError as error:
+            if not self._responses and bytes(self._buffer[:2]) == _TLS_ALERT:
+                self._fail(
+                    AuthenticationFailed(
+                        f"{self.host}:{self.port} speaks TLS: set security.protocol to SSL or SASL_SSL"
+                    )
+                )
             self._broken(error)
             return
+        self._responses += len(replies)
         if self._exchange.broken is None:  # else what follows has no size
             self._expect(max(self._exchange.frames.missing, 1))
         for call, message in replies:
@@ -308,11 +434,18 @@ class Connection:
 
     def eof_received(self) -> None:
         """The node sends no more."""
-        self._fail(ConnectionLost(f"{self.host}:{self.port} closed the connection"))
+        self._peer_closed = self._error is None
+        hint = (
+            " (is it a TLS listener?)" if self._config.security.tls and not self._responses else ""
+        )
+        self._fail(ConnectionLost(f"{self.host}:{self.port} closed the connection{hint}"))
 
     def connection_lost(self, error: BaseException | None) -> None:
         """The socket is gone."""
-        self._fail(ConnectionLost(f"{self.host}:{self.port}: {error or 'connection closed'}"))
+        self._peer_closed |= self._error is None
+        refused = isinstance(error, TlsFailed) and not self._responses
+        kind = AuthenticationFailed if refused else ConnectionLost
+        self._fail(kind(f"{self.host}:{self.port}: {error or 'connection closed'}"))
 
     def pause_writing(self) -> None:
         """Too many bytes are queued: requests without an answer wait from now on."""

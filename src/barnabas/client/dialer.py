@@ -7,7 +7,7 @@ from collections.abc import Container
 from barnabas.client.backoff import backoff_ms
 from barnabas.client.config import ClientConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import CannotConnect
+from barnabas.client.errors import CannotConnect, ClientError
 from barnabas.ports import Ports
 
 
@@ -18,6 +18,7 @@ class Dialer:
         self._ports = ports
         self._config = config
         self._refused: dict[tuple[str, int], tuple[int, int]] = {}
+        self._last: dict[tuple[str, int], Connection] = {}
 
     def rests_until(self, address: tuple[str, int]) -> int:
         """Until when it rests, in monotonic ms, also when that is over; 0: it did not fail."""
@@ -27,6 +28,7 @@ class Dialer:
         """Remember nothing of addresses that are not `known` any more."""
         for address in [each for each in self._refused if each not in known]:
             del self._refused[address]
+        self._last = {address: each for address, each in self._last.items() if address in known}
 
     def failed(self, host: str, port: int) -> None:
         """It could not be reached, or did not answer."""
@@ -52,8 +54,22 @@ class Dialer:
             setup_ms = backoff_ms(failures, first, most, self._ports.random.below)
         try:
             connection = await Connection.open(self._ports, config, host, port, setup_ms)
+            await self._check_login(connection)
         except CannotConnect:
             self.failed(host, port)
             raise
+        self._last[host, port] = connection
         self._refused.pop((host, port), None)
         return connection
+
+    async def _check_login(self, connection: Connection) -> None:
+        """A listener that wants a login says nothing and closes: ask it, if the last connection ended so."""
+        last = self._last.get((connection.host, connection.port))
+        if last is not None and last.turned_away:
+            try:
+                await connection.check_no_login_needed()
+            except BaseException as error:
+                connection.close()
+                if isinstance(error, ClientError) and not isinstance(error, CannotConnect):
+                    raise CannotConnect(str(error)) from error
+                raise

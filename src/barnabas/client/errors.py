@@ -26,6 +26,10 @@ class CannotConnect(ClientError):
     """No node answered at any of the addresses that were tried."""
 
 
+class AuthenticationFailed(CannotConnect):
+    """TLS or SASL failed for a reason that trying again does not mend, such as a wrong CA or password."""
+
+
 class ConnectionLost(ClientError):
     """The connection ended while an answer was outstanding; the request may have been executed."""
 

@@ -8,8 +8,11 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from barnabas.client.backoff import backoff_ms
 from barnabas.client.config import ClientConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import CannotConnect, ConnectionLost
+from barnabas.client.errors import AuthenticationFailed, CannotConnect, ConnectionLost
+from barnabas.client.retry_log import RetryLog
+from barnabas.config.listener_security import node_security
 from barnabas.ports import Ports, Transport
+from barnabas.security.errors import SecurityConfigError
 from barnabas.wire.message import Message
 
 if TYPE_CHECKING:
@@ -34,6 +37,7 @@ class Connector:
     def __init__(self, ports: Ports, config: BrokerConfig) -> None:
         self.ports = ports
         self._config = config
+        self._retry_log = RetryLog()
 
     def peer(self, listener: str, host: str, port: int, *, purpose: str) -> Peer:
         """A connection to a listener of another node, opened at its first use.
@@ -47,14 +51,19 @@ class Connector:
         try:
             settings = self._client_config(listener, purpose)
             return await Connection.open(self.ports, settings, host, port)
+        except (AuthenticationFailed, SecurityConfigError) as error:
+            self._retry_log.again(f"The login to listener {listener} of {host}:{port}", error)
+            raise CannotConnect(str(error)) from error
         except CannotConnect as error:
             if isinstance(error.__cause__, ConnectionRefusedError):
                 raise Refused(str(error)) from error
             raise
 
     def _client_config(self, listener: str, purpose: str) -> ClientConfig:
-        del listener  # every listener is PLAINTEXT
-        return ClientConfig(client_id=f"broker-{self._config.node_id}-{purpose}")
+        config = self._config
+        return ClientConfig(
+            client_id=f"broker-{config.node_id}-{purpose}", security=node_security(config, listener)
+        )
 
     async def probe(self, host: str, port: int) -> bool | None:
         """True if the port accepts a connection, False if it refuses, None if neither is heard."""

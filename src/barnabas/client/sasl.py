@@ -43,9 +43,13 @@ class Login:
         answer = await self._ask(SaslHandshakeRequest(mechanism), SaslHandshakeResponse)
         if answer.error_code == ErrorCode.UNSUPPORTED_SASL_MECHANISM:
             offered = ", ".join(map(repr, answer.mechanisms[:10]))
-            raise LoginFailed(f"the listener does not offer {mechanism}; set sasl.mechanism to one of {offered}")
+            raise LoginFailed(
+                f"the listener does not offer {mechanism}; set sasl.mechanism to one of {offered}"
+            )
         if answer.error_code:
-            raise LoginFailed("the listener does not use SASL; set security.protocol to PLAINTEXT or SSL")
+            raise LoginFailed(
+                "the listener does not use SASL; set security.protocol to PLAINTEXT or SSL"
+            )
         if mechanism == PLAIN:
             await self._exchange(f"\0{settings.username}\0{settings.password}".encode())
         elif mechanism == OAUTHBEARER:
@@ -66,16 +70,22 @@ class Login:
 
     async def _scram(self, mechanism: Mechanism) -> None:
         settings, nonce = self._settings, self._ports.random.bytes(18).hex()
-        scram = ScramClient(mechanism, settings.username or "", nonce, token=settings.delegation_token)
+        scram = ScramClient(
+            mechanism, settings.username or "", nonce, token=settings.delegation_token
+        )
         salt, iterations = scram.challenge(await self._exchange(scram.first))
-        salted = await self._ports.executor.run(partial(_salted, mechanism, settings.password or "", salt, iterations))
+        salted = await self._ports.executor.run(
+            partial(_salted, mechanism, settings.password or "", salt, iterations)
+        )
         scram.verify(await self._exchange(scram.final(salted)))
 
     async def _oauth(self) -> None:
         from barnabas.host.oauth import access_token, forget_token
 
         settings = self._settings
-        token = await self._ports.executor.run(partial(access_token, settings, self._ports.clock.wall_ms()))
+        token = await self._ports.executor.run(
+            partial(access_token, settings, self._ports.clock.wall_ms())
+        )
         pairs = (("auth", f"Bearer {token.value}"), *settings.extensions, *token.extensions)
         message = "n,,\x01" + "".join(f"{key}={value}\x01" for key, value in pairs) + "\x01"
         try:

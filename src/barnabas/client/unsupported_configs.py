@@ -18,35 +18,28 @@ def _names(stem: str, rest: str) -> frozenset[str]:
 _SECURITY: Final = (
     _names(
         "ssl",
-        "cipher.suites enabled.protocols endpoint.identification.algorithm engine.factory.class "
-        "key.password keymanager.algorithm keystore.certificate.chain keystore.key "
-        "keystore.location keystore.password keystore.type protocol provider "
-        "secure.random.implementation trustmanager.algorithm truststore.certificates "
-        "truststore.location truststore.password truststore.type",
+        "keymanager.algorithm keystore.type protocol provider secure.random.implementation trustmanager.algorithm truststore.type",
     )
     | _names(
         "sasl",
-        "client.callback.handler.class jaas.config kerberos.kinit.cmd "
-        "kerberos.min.time.before.relogin kerberos.service.name kerberos.ticket.renew.jitter "
-        "kerberos.ticket.renew.window.factor login.callback.handler.class login.class "
-        "login.connect.timeout.ms login.read.timeout.ms login.refresh.buffer.seconds "
-        "login.refresh.min.period.seconds login.refresh.window.factor login.refresh.window.jitter "
-        "login.retry.backoff.max.ms login.retry.backoff.ms mechanism",
+        "kerberos.kinit.cmd kerberos.min.time.before.relogin kerberos.ticket.renew.jitter "
+        "kerberos.ticket.renew.window.factor login.connect.timeout.ms login.read.timeout.ms "
+        "login.refresh.buffer.seconds login.refresh.min.period.seconds login.refresh.window.factor "
+        "login.refresh.window.jitter login.retry.backoff.max.ms login.retry.backoff.ms",
     )
     | _names(
         "sasl.oauthbearer",
         "assertion.algorithm assertion.claim.aud assertion.claim.exp.seconds assertion.claim.iss "
         "assertion.claim.jti.include assertion.claim.nbf.seconds assertion.claim.sub "
-        "assertion.file assertion.private.key.file assertion.private.key.passphrase "
-        "assertion.template.file client.credentials.client.id client.credentials.client.secret "
+        "assertion.private.key.passphrase assertion.template.file "
         "clock.skew.seconds expected.audience expected.issuer header.urlencode "
         "jwks.endpoint.refresh.ms jwks.endpoint.retry.backoff.max.ms "
-        "jwks.endpoint.retry.backoff.ms jwks.endpoint.url jwt.retriever.class jwt.validator.class "
-        "scope scope.claim.name sub.claim.name token.endpoint.url",
+        "jwks.endpoint.retry.backoff.ms jwks.endpoint.url jwt.validator.class "
+        "scope.claim.name sub.claim.name",
     )
     | {"security.providers"}
 )
-"""Without effect while security.protocol is PLAINTEXT, as with Kafka; that one is refused otherwise."""
+"""Tuning of Java's security classes, and settings that only a broker reads."""
 _JAVA: Final = "a Java class can't run here"
 
 
@@ -61,12 +54,19 @@ Elsewhere: TypeAlias = Mapping[str, Only | None]
 """Names, and None for those that ask for nothing here, whatever they say."""
 ADMIN: Final[Elsewhere] = {
     **dict.fromkeys(_SECURITY),
+    **dict.fromkeys(
+        _names("sasl.oauthbearer.assertion", "file private.key.file"),
+        Only((), "the jwt-bearer grant is not supported: get the token in oauth_cb"),
+    ),
+    # Cloud providers hand out one file for all kinds of clients.
+    "acks": None,
+    "session.timeout.ms": None,
     "bootstrap.controllers": Only(
         (), "controllers are not asked directly yet: give bootstrap.servers"
     ),
     "client.dns.lookup": Only(
         ("use_all_dns_ips",),
-        "canonical names are for Kerberos, which is not built yet: leave it out",
+        "canonical names are not looked up: leave it out, and name brokers as their certificates do",
     ),
     "config.providers": Only((), "is not built: read secrets in Python, and give their values"),
     "connections.max.idle.ms": None,  # the node closes what is idle; it is opened again when needed
@@ -86,7 +86,7 @@ _RECORDS: Final[Elsewhere] = {
     "interceptor.classes": Only((), f"{_JAVA}: do its work around the calls of the client"),
 }
 PRODUCER: Final[Elsewhere] = {
-    **_RECORDS,
+    **{name: only for name, only in _RECORDS.items() if name != "acks"},
     "metadata.max.idle.ms": None,  # what is known of a topic is small, and looked up when it is old
     "partitioner.availability.timeout.ms": Only(
         ("0",), "is not built yet: leave it out; partitions of busy nodes get fewer records anyway"
@@ -99,7 +99,7 @@ PRODUCER: Final[Elsewhere] = {
     ),
 }
 CONSUMER: Final[Elsewhere] = {
-    **_RECORDS,
+    **{name: only for name, only in _RECORDS.items() if name != "session.timeout.ms"},
     "check.crcs": None,  # they are always checked
     "internal.throw.on.fetch.stable.offset.unsupported": None,
     "share.acknowledgement.mode": None,  # only consumers of share groups look at these two

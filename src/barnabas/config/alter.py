@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from barnabas.wire.errors import ErrorCode, KafkaError
 
-from . import definitions, support, topics
+from . import definitions, listener_security, support, topics
 from .broker import BrokerConfig
 from .dynamic import override, problem
 from .keys import ConfigKey
@@ -52,8 +52,9 @@ def validate_single_values(configs: Mapping[str, str], *, per_broker: bool) -> N
 
 def validate_broker_configs(
     config: BrokerConfig, configs: Mapping[str, str], *, per_broker: bool
-) -> None:
-    """Check the whole set of dynamic configs that a broker (or all brokers) would have.
+) -> BrokerConfig:
+    """Check the whole set of dynamic configs that a broker (or all brokers) would have; returns
+    the configuration that they give.
 
     Raises:
         KafkaError: INVALID_REQUEST (so Kafka answers, KAFKA-13609), with a sentence.
@@ -69,13 +70,14 @@ def validate_broker_configs(
         _invalid_request(error.errors[0])
     _check_steps(config, changed)
     _check_listeners(config, changed)
-    for sentence in support.secure_listeners(changed):
+    for sentence in listener_security.problems(changed):
         _invalid_request(sentence)
     for name, value in configs.items():
         if config.originals.get(name) != value:
             refusal = support.refusal(name, value)
             if refusal is not None:
                 _invalid_request(refusal)
+    return changed
 
 
 # A change of these takes new threads or buffers, so Kafka allows halving and doubling at most.

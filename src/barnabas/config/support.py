@@ -13,10 +13,10 @@ from typing import Final, Literal, NamedTuple, TypeAlias, cast
 
 from barnabas.quotas.addresses import canonical_address
 
-from . import definitions, dynamic, own, support_table
+from . import definitions, dynamic, listener_security, own, support_table
 from .broker import BrokerConfig
 from .checks import connection_overrides
-from .endpoints import PLAINTEXT
+from .listener_security import AUTHORIZERS
 from .values import ConfigError, Value, default, read
 
 Status: TypeAlias = Literal["works", "no effect", "warns", "refused"]
@@ -84,6 +84,10 @@ def _names_hosts(overrides: Value) -> bool:
     return any(canonical_address(host) is None for host in hosts)
 
 
+def _foreign_class(name: Value) -> bool:
+    return bool(name) and not str(name).startswith("org.apache.kafka.common.security.")
+
+
 _JAVA_CLASS = "Java classes cannot be loaded here"
 
 _ASSIGNOR_CLASSES: Final = "org.apache.kafka.coordinator.group.assignor."
@@ -97,7 +101,7 @@ _ASSIGNORS: Final = {
 # A value for which the first part holds stops the start; the second part says why.
 _REFUSED: Final[Mapping[str, _Rule]] = {
     "alter.config.policy.class.name": (_not(None, ""), f"{_JAVA_CLASS}, so no policy can run."),
-    "authorizer.class.name": (_not(""), "authorization is not built yet: everybody may do all."),
+    "authorizer.class.name": (_not("", *AUTHORIZERS), f"{_JAVA_CLASS}; there is {AUTHORIZERS[0]}."),
     "client.quota.callback.class": (_not(None, ""), f"{_JAVA_CLASS}."),
     "config.providers": (_not(()), f"{_JAVA_CLASS}, so ${{…}} would stay unresolved."),
     "create.topic.policy.class.name": (_not(None, ""), f"{_JAVA_CLASS}, so no policy can run."),
@@ -124,7 +128,19 @@ _REFUSED: Final[Mapping[str, _Rule]] = {
         _not(None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
         f"{_JAVA_CLASS}.",
     ),
-    "security.inter.broker.protocol": (_not(PLAINTEXT), "TLS and SASL are not built yet."),
+    **dict.fromkeys(
+        (
+            "sasl.client.callback.handler.class",
+            "sasl.login.callback.handler.class",
+            "sasl.login.class",
+            "sasl.oauthbearer.jwt.retriever.class",
+            "sasl.oauthbearer.jwt.validator.class",
+            "sasl.server.callback.handler.class",
+            "ssl.engine.factory.class",
+        ),
+        (_foreign_class, f"{_JAVA_CLASS}; what Kafka's own do is built in."),
+    ),
+    "sasl.kerberos.service.name": (_not(None, ""), "the node does not support Kerberos."),
 }
 
 # A value for which the first part holds is taken, and the second part told.
@@ -177,7 +193,7 @@ def check(properties: Mapping[str, str]) -> Report:
         if dynamic.key_of(name) is None:
             (errors if name.startswith(own.PREFIX) else warnings).extend(_unknown(name))
     if config is not None:
-        errors += secure_listeners(config)
+        errors += listener_security.problems(config)
         warnings += _timing(config)
     return Report(errors, warnings)
 
@@ -191,18 +207,8 @@ def dynamic_refusals(config: BrokerConfig) -> list[str]:
     levels = {**config.cluster, **config.broker}
     sentences = (refusal(name, text) for name, text in sorted(levels.items()))
     return [sentence for sentence in sentences if sentence is not None] + list(
-        secure_listeners(config)
+        listener_security.problems(config)
     )
-
-
-def secure_listeners(config: BrokerConfig) -> Iterator[str]:
-    """A sentence for each listener of a protocol that is not built."""
-    for endpoint in config.listeners:
-        if endpoint.protocol != PLAINTEXT:
-            yield (
-                f"Listener {endpoint.name} uses {endpoint.protocol}: TLS and SASL are not built "
-                "yet; this node can only open PLAINTEXT listeners."
-            )
 
 
 def _timing(config: BrokerConfig) -> Iterator[str]:

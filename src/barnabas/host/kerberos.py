@@ -38,7 +38,9 @@ class KerberosClient:
             self.done = True
             return bytes(self._context.wrap(_NO_LAYER, False).message)
         except gssapi.exceptions.GSSError as error:
-            raise LoginFailed(f"Kerberos: {error}; run kinit, or set sasl.kerberos.keytab") from None
+            raise LoginFailed(
+                f"Kerberos: {error}; run kinit, or set sasl.kerberos.keytab"
+            ) from None
 
     def _begin(self, gssapi: Any) -> Any:
         settings = self._settings
@@ -48,5 +50,7 @@ class KerberosClient:
             usage="initiate",
             store={"client_keytab": keytab, "ccache": f"MEMORY:{principal}"} if keytab else None,
         )
-        service = gssapi.Name(f"{settings.kerberos_service}@{self._host}", gssapi.NameType.hostbased_service)
+        service = gssapi.Name(
+            f"{settings.kerberos_service}@{self._host}", gssapi.NameType.hostbased_service
+        )
         return gssapi.SecurityContext(name=service, creds=credentials, usage="initiate")

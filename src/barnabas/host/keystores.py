@@ -20,7 +20,11 @@ if TYPE_CHECKING:
 
 MAX_STORE_BYTES: Final = 8 * 1024 * 1024
 _PEM: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
-_CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
+_CLIENT_AUTH: Final = {
+    "none": ssl.CERT_NONE,
+    "requested": ssl.CERT_OPTIONAL,
+    "required": ssl.CERT_REQUIRED,
+}
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 
 
@@ -85,7 +89,9 @@ def _restrict(context: ssl.SSLContext, settings: TlsSettings) -> None:
     elif older == suites and any("_WITH_" in suite for suite in suites):
         versions.discard(ssl.TLSVersion.TLSv1_3)
     if not versions:
-        raise SecurityConfigError("ssl.enabled.protocols and ssl.cipher.suites allow neither TLSv1.2 nor TLSv1.3")
+        raise SecurityConfigError(
+            "ssl.enabled.protocols and ssl.cipher.suites allow neither TLSv1.2 nor TLSv1.3"
+        )
     context.minimum_version, context.maximum_version = min(versions), max(versions)
     if older:
         try:
@@ -107,9 +113,13 @@ def _trust(context: ssl.SSLContext, settings: TlsSettings, *, server: bool) -> N
         elif path and os.path.isdir(path):
             context.load_verify_locations(capath=path)
         elif path:
-            context.load_verify_locations(cadata=_trusted(_read(path), settings.truststore_password))
+            context.load_verify_locations(
+                cadata=_trusted(_read(path), settings.truststore_password)
+            )
         elif server:
-            raise SecurityConfigError("ssl.client.auth needs ssl.truststore.location: the CA of the clients")
+            raise SecurityConfigError(
+                "ssl.client.auth needs ssl.truststore.location: the CA of the clients"
+            )
         else:
             context.load_default_certs()
     if settings.crl_location:
@@ -170,7 +180,9 @@ def _pkcs12(data: bytes, password: str | None) -> tuple[str, str]:
     from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
 
     try:
-        key, own, others = pkcs12.load_key_and_certificates(data, password.encode() if password else None)
+        key, own, others = pkcs12.load_key_and_certificates(
+            data, password.encode() if password else None
+        )
     except ValueError:
         raise SecurityConfigError(
             "the store's password is wrong or missing, or the file is not PEM, PKCS12 or JKS"
@@ -230,7 +242,11 @@ def _reading(what: str, path: str) -> Iterator[None]:
             reason = "it is damaged"
             if what == "key":
                 mismatch = error.reason == "KEY_VALUES_MISMATCH"
-                reason = "it does not belong to the certificate" if mismatch else f"{reason}, or ssl.key.password is wrong"
+                reason = (
+                    "it does not belong to the certificate"
+                    if mismatch
+                    else f"{reason}, or ssl.key.password is wrong"
+                )
         shown = f" {path}" if path and "-----" not in path else ""
         raise SecurityConfigError(f"The TLS {what}{shown} cannot be used: {reason}.") from None
 

@@ -22,7 +22,10 @@ MAX_BYTES: Final = 1024 * 1024
 #: A token is renewed after this part of its life.
 RENEW_AFTER: Final = 0.8
 MAX_CACHED: Final = 64
-_ALGORITHMS: Final = [*(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA"]
+_ALGORITHMS: Final = [
+    *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
+    "EdDSA",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,9 +48,13 @@ def access_token(settings: SaslSettings, now_ms: int) -> Token:
     """
     token = _tokens.get(settings)
     if token is None or now_ms >= token.renew_ms:
-        value, end_ms, extensions = _call(settings) if settings.token_callback else _ask(settings, now_ms)
+        value, end_ms, extensions = (
+            _call(settings) if settings.token_callback else _ask(settings, now_ms)
+        )
         end_ms = end_ms or _expiry_ms(value) or now_ms
-        token = Token(value, now_ms + int((end_ms - now_ms) * RENEW_AFTER), tuple(extensions.items()))
+        token = Token(
+            value, now_ms + int((end_ms - now_ms) * RENEW_AFTER), tuple(extensions.items())
+        )
         with _tokens_lock:
             if len(_tokens) >= MAX_CACHED:
                 _tokens.clear()
@@ -65,13 +72,24 @@ def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
     is optional, a bare token will do, and the expiry may be in seconds or milliseconds."""
     callback: Any = settings.token_callback
     try:
-        result = callback(settings.callback_config) if inspect.signature(callback).parameters else callback()
+        result = (
+            callback(settings.callback_config)
+            if inspect.signature(callback).parameters
+            else callback()
+        )
         result = asyncio.run(result) if inspect.iscoroutine(result) else result
     except Exception as error:
         raise LoginFailed(f"oauth_cb raised {type(error).__name__}: {error}") from error
-    parts = (result, 0) if isinstance(result, str) else result
-    if not (isinstance(parts, Sequence) and len(parts) >= 2 and isinstance(parts[0], str) and isinstance(parts[1], int | float)):
-        raise LoginFailed("oauth_cb must return a token, or (token, expiry in seconds since the epoch)")
+    parts: Any = (result, 0) if isinstance(result, str) else result
+    if not (
+        isinstance(parts, Sequence)
+        and len(parts) >= 2
+        and isinstance(parts[0], str)
+        and isinstance(parts[1], int | float)
+    ):
+        raise LoginFailed(
+            "oauth_cb must return a token, or (token, expiry in seconds since the epoch)"
+        )
     end_ms = int(parts[1] if parts[1] > 1e11 else parts[1] * 1000)
     return parts[0], end_ms, (parts[3] if len(parts) > 3 else None) or {}
 
@@ -82,8 +100,15 @@ def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, st
     if url.startswith("file:"):
         return _fetch(url, None)[1].decode(errors="replace").strip(), now_ms, {}
     login = b64encode(f"{settings.username or ''}:{settings.password or ''}".encode()).decode()
-    form = {"grant_type": "client_credentials", **({"scope": settings.scope} if settings.scope else {})}
-    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/x-www-form-urlencoded", "Accept": "application/json"}
+    form = {
+        "grant_type": "client_credentials",
+        **({"scope": settings.scope} if settings.scope else {}),
+    }
+    headers = {
+        "Authorization": f"Basic {login}",
+        "Content-Type": "application/x-www-form-urlencoded",
+        "Accept": "application/json",
+    }
     status, body = _fetch(url, settings.token_ca_location, headers, urlencode(form).encode())
     if status >= 500 or status == 429:
         raise OSError(f"the token endpoint answered with HTTP status {status}")
@@ -93,7 +118,11 @@ def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, st
         raise LoginFailed(
             f"the token endpoint gave no token (HTTP status {status}): check its URL, the client's id and secret, and the scope"
         )
-    return value, _expiry_ms(value) or (now_ms + 1000 * seconds if isinstance(seconds, int) else 0), {}
+    return (
+        value,
+        _expiry_ms(value) or (now_ms + 1000 * seconds if isinstance(seconds, int) else 0),
+        {},
+    )
 
 
 def _expiry_ms(token: str) -> int:
@@ -112,7 +141,9 @@ def _json_object(data: bytes) -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def _fetch(url: str, ca: str | None, headers: Mapping[str, str] | None = None, body: bytes | None = None) -> tuple[int, bytes]:
+def _fetch(
+    url: str, ca: str | None, headers: Mapping[str, str] | None = None, body: bytes | None = None
+) -> tuple[int, bytes]:
     """Raises `OSError`."""
     parts = urlsplit(url)
     if parts.scheme == "file":
@@ -141,7 +172,16 @@ def _fetch(url: str, ca: str | None, headers: Mapping[str, str] | None = None, b
 class JwtValidator:
     """Checks tokens against the public keys of a JWKS URL. Unsigned tokens never pass."""
 
-    def __init__(self, url: str, *, ca: str | None, issuer: str | None, audience: Sequence[str], subject_claim: str, skew_s: int) -> None:
+    def __init__(
+        self,
+        url: str,
+        *,
+        ca: str | None,
+        issuer: str | None,
+        audience: Sequence[str],
+        subject_claim: str,
+        skew_s: int,
+    ) -> None:
         self._url = url
         self._ca = ca
         self._issuer = issuer

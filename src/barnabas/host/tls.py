@@ -77,7 +77,9 @@ class TlsStream:
             return
         if self._tls is None and _local.scratch[0] != _HANDSHAKE_RECORD:
             self._raw.write(_ALERT)
-            self._fail("the client sent plaintext to a TLS listener; it needs security.protocol=SSL or SASL_SSL")
+            self._fail(
+                "the client sent plaintext to a TLS listener; it needs security.protocol=SSL or SASL_SSL"
+            )
             return
         self._incoming.write(_local.scratch[:nbytes])
         self._advance()
@@ -131,7 +133,7 @@ class TlsStream:
             space, filled, size = self._inner.get_buffer(-1), 0, -1
             try:
                 while size and filled < len(space) and (incoming.pending or tls.pending()):
-                    size = tls.read(len(space) - filled, space[filled:])  # type: ignore[arg-type, assignment]
+                    size = tls.read(len(space) - filled, space[filled:])  # type: ignore[assignment]
                     filled += size
             except ssl.SSLWantReadError:
                 pass

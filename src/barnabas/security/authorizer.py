@@ -21,6 +21,11 @@ class Authorizer(Protocol):
     ) -> bool:
         """Whether `principal`, connected from `host`, may do `operation` to the resource."""
 
+    def authorize_any(
+        self, principal: Principal, host: str, operation: Operation, resource_type: ResourceType
+    ) -> bool:
+        """Whether there is any resource of the type to which the principal may do `operation`."""
+
 
 class AllowAll:
     """Kafka's behaviour without `authorizer.class.name`: everybody may do everything."""
@@ -35,4 +40,11 @@ class AllowAll:
     ) -> bool:
         """Yes."""
         del principal, host, operation, resource_type, resource_name
+        return True
+
+    def authorize_any(
+        self, principal: Principal, host: str, operation: Operation, resource_type: ResourceType
+    ) -> bool:
+        """Yes."""
+        del principal, host, operation, resource_type
         return True

@@ -74,7 +74,11 @@ def decrypt_key(protected: bytes, password: str) -> bytes:
         _, (_, data, _) = der_items(info)
     except ValueError:
         raise SecurityConfigError("a key in the JKS file is damaged") from None
-    block, encrypted, check = data[:_SHA1_BYTES], data[_SHA1_BYTES:-_SHA1_BYTES], data[-_SHA1_BYTES:]
+    block, encrypted, check = (
+        data[:_SHA1_BYTES],
+        data[_SHA1_BYTES:-_SHA1_BYTES],
+        data[-_SHA1_BYTES:],
+    )
     secret, stream = _encoded(password), bytearray()
     while len(stream) < len(encrypted):
         block = hashlib.sha1(secret + block).digest()

@@ -83,7 +83,11 @@ _OAUTH: Final = "sasl.oauthbearer."
 _SASL: Final = {
     "mechanism": ("sasl.mechanism", "sasl.mechanisms"),
     "username": ("sasl.username", f"{_OAUTH}client.credentials.client.id", f"{_OAUTH}client.id"),
-    "password": ("sasl.password", f"{_OAUTH}client.credentials.client.secret", f"{_OAUTH}client.secret"),
+    "password": (
+        "sasl.password",
+        f"{_OAUTH}client.credentials.client.secret",
+        f"{_OAUTH}client.secret",
+    ),
     "token_url": (f"{_OAUTH}token.endpoint.url",),
     "scope": (f"{_OAUTH}scope",),
     "callback_config": (f"{_OAUTH}config",),
@@ -132,7 +136,9 @@ def client_security(given: Mapping[str, object]) -> ClientSecurity:
     """
     protocol = (_text(given, "security.protocol") or "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
-        raise SecurityConfigError(f"security.protocol: {protocol!r} is none of {', '.join(PROTOCOLS)}")
+        raise SecurityConfigError(
+            f"security.protocol: {protocol!r} is none of {', '.join(PROTOCOLS)}"
+        )
     for name in _CLASSES if protocol != "PLAINTEXT" else ():
         value = _text(given, name) or ""
         if value and not value.startswith("org.apache.kafka.common.security."):
@@ -193,12 +199,16 @@ def _sasl_settings(given: Mapping[str, object]) -> SaslSettings:
 
 
 def _extensions(options: Mapping[str, str], listed: str) -> tuple[tuple[str, str], ...]:
-    pairs = [(k.removeprefix("extension_"), v) for k, v in options.items() if k.startswith("extension_")]
+    pairs = [
+        (k.removeprefix("extension_"), v) for k, v in options.items() if k.startswith("extension_")
+    ]
     for entry in filter(None, listed.split(",")):
         key, _, value = entry.partition("=")
         pairs.append((key.strip(), value.strip()))
     if not all(re.fullmatch("[A-Za-z]+", k) and k != "auth" and "\x01" not in v for k, v in pairs):
-        raise SecurityConfigError("the name of an OAuth extension has letters only, and is not auth")
+        raise SecurityConfigError(
+            "the name of an OAuth extension has letters only, and is not auth"
+        )
     return tuple(pairs)
 
 

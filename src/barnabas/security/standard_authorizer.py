@@ -135,7 +135,9 @@ class _Index:
 def _shadows(deny: Acl, allow: Acl) -> bool:
     """Whether a deny covers every resource that an allow does."""
     if deny.pattern_type == PatternType.LITERAL:
-        same = allow.pattern_type == PatternType.LITERAL and allow.resource_name == deny.resource_name
+        same = (
+            allow.pattern_type == PatternType.LITERAL and allow.resource_name == deny.resource_name
+        )
         return same or deny.resource_name == WILDCARD
     return allow.resource_name.startswith(deny.resource_name)
 

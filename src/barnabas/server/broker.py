@@ -83,6 +83,7 @@ class Broker:
         self._replica_manager = replica_manager
         self.node_id = config.node_id
         self.cluster_id = settings.cluster_id
+        self.ports = ports
         self.clock: Clock = ports.clock
         #: For requests that are held back because their clients asked for it.
         self.wait_for_peer = ports.network.call_later
@@ -106,7 +107,7 @@ class Broker:
         #: Bytes of the requests that are being forwarded.
         self.forwarding_bytes = 0
         self.partitions = replica_manager.partitions
-        self.allowed = Authorization(authorizer)
+        self.allowed = Authorization(authorizer, ports.clock)
         self.quotas = quotas
         self.sessions = FetchSessionCache(
             config.get_int("max.incremental.fetch.session.cache.slots"), ports.random.below

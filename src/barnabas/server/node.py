@@ -23,7 +23,7 @@ from barnabas.ports import Ports, Timer
 from barnabas.raft.types import Endpoint as VoterEndpoint
 from barnabas.replication.kraft import make_kraft
 from barnabas.replication.metadata_log import MetadataLog
-from barnabas.security.authorizer import AllowAll, Authorizer
+from barnabas.security.authorizer import Authorizer
 from barnabas.server.broker import Broker
 from barnabas.server.controller import restart
 from barnabas.server.controller.config_schema import NodeConfigSchema
@@ -39,6 +39,7 @@ from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.requests.limits import SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Quotas
 from barnabas.server.scheduling.scheduler import Scheduler
+from barnabas.server.security.acl_loader import load_acls, make_authorizer
 from barnabas.server.storage.compaction import follow_configs, make_cleaner
 from barnabas.server.storage.directories import (
     Directories,
@@ -80,7 +81,7 @@ class Node:
     ) -> None:
         self.config = config
         self._ports = ports
-        self._authorizer = authorizer or AllowAll()
+        self._authorizer = authorizer or make_authorizer(config)
         self._hostname = hostname
         self._max_open_files = max_open_files
         self._wanted_cluster_id = cluster_id
@@ -210,6 +211,7 @@ class Node:
         if "controller" in roles:
             metadata.advertise([VoterEndpoint(e.name, e.host, e.port) for e in controllers])
         await metadata.caught_up()
+        load_acls(broker, self._authorizer)
         refused = support.dynamic_refusals(broker.config)
         if refused:
             raise ConfigError(*refused)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Final, Generic, TypeVar
 
 from barnabas.client.admin.errors import AdminError, item_text
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import AuthenticationFailed, ClientError
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 K = TypeVar("K", bound=Hashable)
@@ -99,6 +99,8 @@ class Progress(Generic[K, V]):
         return self.results
 
     def _may_repeat(self, item: K, error: Failure) -> bool:
+        if isinstance(error, AuthenticationFailed):
+            return False
         if isinstance(error, ClientError):
             return True
         if error.code not in self._retried:

@@ -12,6 +12,7 @@ from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.producer.encoding import Encoder
 from barnabas.client.producer.partitioner import HASHES
 from barnabas.records.compression import Codec
+from barnabas.security.settings import CLIENT_NAMES, client_security
 from barnabas.serialization.conversion import conversion
 
 _MAX_INT: Final = 0x7FFFFFFF
@@ -59,13 +60,6 @@ def _choice(known: Mapping[str, object]) -> Callable[[str, object], object]:
     return parse
 
 
-def _protocol(name: str, value: object) -> str:
-    found = _choice({each: each for each in ("plaintext", "ssl", "sasl_plaintext", "sasl_ssl")})
-    if found(name, value) != "plaintext":
-        raise ValueError(f"{name}={value}: TLS and SASL are not built yet; PLAINTEXT alone is")
-    return "plaintext"
-
-
 def _text(name: str, value: object) -> str:
     if not isinstance(value, str):
         raise ValueError(f"{name}: {value!r} is no text")
@@ -97,7 +91,7 @@ CLIENT: Final = {
         "client", "rebootstrap", _choice({"rebootstrap": True, "none": False})
     ),
     "default.api.timeout.ms": _Setting("client", "api_timeout_ms", _NATURAL),
-    "security.protocol": _Setting("", "", _protocol),
+    "security.protocol": _Setting("client", "security", lambda _, value: value),
 }
 PRODUCER: Final = {
     "acks": _Setting("producer", "acks", _choice(_ACKS)),
@@ -148,7 +142,6 @@ def producer_settings(
         "producer": producer,
         "level": levels,
         "serializer": serializers,
-        "": {},
     }
     for name, value in given.items():
         setting = CLIENT.get(name) or PRODUCER[name]
@@ -202,7 +195,8 @@ def named(
         raise TypeError(f"settings are a dict or keyword arguments, not a {type(config).__name__}")
     ours = tuple(known)
     names = {
-        name.replace(".", "_"): name for name in (*librdkafka_names.names_for(ours), *ours, *beside)
+        name.replace(".", "_"): name
+        for name in (*librdkafka_names.names_for(ours), *ours, *beside, *CLIENT_NAMES)
     }
     dotted = set(names.values())
     found: dict[str, object] = {}
@@ -217,7 +211,9 @@ def named(
         if name in found:
             raise ValueError(f"{name} is given twice")
         found[name] = value
-    return unsupported_configs.settled(librdkafka_names.translated(found), beside)
+    security = client_security({name: found.pop(name) for name in CLIENT_NAMES if name in found})
+    settings = unsupported_configs.settled(librdkafka_names.translated(found), beside)
+    return {**settings, "security.protocol": security}
 
 
 def _unknown(name: str, known: Iterable[str]) -> str:

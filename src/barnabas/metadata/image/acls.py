@@ -8,19 +8,8 @@ from typing import NamedTuple
 from barnabas.metadata.errors import MetadataError
 from barnabas.metadata.image.changes import MapDelta
 from barnabas.metadata.record_types import AccessControlEntryRecord, RemoveAccessControlEntryRecord
+from barnabas.security.acls import Acl as Acl
 from barnabas.wire import uuids
-
-
-class Acl(NamedTuple):
-    """One entry; the numbers are Kafka's (AclOperation and its siblings)."""
-
-    resource_type: int
-    resource_name: str
-    pattern_type: int
-    principal: str
-    host: str
-    operation: int
-    permission_type: int
 
 
 class AclsImage(NamedTuple):

@@ -11,19 +11,7 @@ from barnabas.metadata.record_types import (
     RemoveUserScramCredentialRecord,
     UserScramCredentialRecord,
 )
-
-
-class ScramCredential(NamedTuple):
-    """What the server keeps of a password."""
-
-    salt: bytes
-    stored_key: bytes
-    server_key: bytes
-    iterations: int
-
-    def __repr__(self) -> str:
-        # Credentials must not reach a log.
-        return f"ScramCredential(iterations={self.iterations})"
+from barnabas.security.scram import ScramCredential as ScramCredential
 
 
 class ScramImage(NamedTuple):

@@ -9,6 +9,8 @@ from barnabas.config.alter import key_of, validate_broker_configs, validate_sing
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.groups import validate_client_metrics_configs, validate_group_configs
 from barnabas.metadata.image.configs import BROKER, CLIENT_METRICS, GROUP, TOPIC
+from barnabas.security.errors import SecurityConfigError
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_response import CreatableTopicConfigs
 
 
@@ -30,7 +32,7 @@ class NodeConfigSchema:
         elif resource_type == BROKER and resource_name not in ("", str(config.node_id)):
             validate_single_values(new, per_broker=True)  # that broker has checked the rest
         elif resource_type == BROKER:
-            validate_broker_configs(config, new, per_broker=bool(resource_name))
+            _check_stores(validate_broker_configs(config, new, per_broker=bool(resource_name)), new)
         elif resource_type == GROUP:
             validate_group_configs(config, resource_name, new)
         elif resource_type == CLIENT_METRICS:
@@ -80,3 +82,15 @@ class NodeConfigSchema:
             )
             self._asked = asked
         return list(self._answer)
+
+
+def _check_stores(changed: BrokerConfig, configs: Mapping[str, str]) -> None:
+    """Refuse a key store that cannot be read now, rather than fail at the next start."""
+    if any(".ssl." in name for name in configs):
+        from barnabas.server.security.listener_security import tls_context
+
+        try:
+            for endpoint in changed.listeners:
+                tls_context(changed, endpoint.name)
+        except SecurityConfigError as error:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None

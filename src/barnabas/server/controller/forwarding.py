@@ -133,7 +133,11 @@ def refusal(message: Any, version: int, error: KafkaError) -> Message:
     if api.name == "ElectLeaders" and version == 0:  # it has errors per partition only
         return _refuse_elections(message, error)
     _set_error(response, error)
-    if api.name in _ITEMS:
+    if api.name == "AlterUserScramCredentials":
+        users = dict.fromkeys(each.name for each in (*message.deletions, *message.upsertions))
+        result = next(each.struct for each in response.FIELDS if each.name == "results")
+        response.results = [result(user, error.code, error.message) for user in users]
+    elif api.name in _ITEMS:
         asked_in, answered_in, copied = _ITEMS[api.name]
         make = next(each.struct for each in response.FIELDS if each.name == answered_in)
         results = [make(name) for name in getattr(message, "topic_names", ())]

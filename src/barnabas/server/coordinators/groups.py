@@ -19,7 +19,6 @@ from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.settings import ConsumerGroupSettings, GroupSettings
 from barnabas.groups.shard import GroupShard
 from barnabas.metadata.features import GROUP_VERSION
-from barnabas.security.operations import Operation
 from barnabas.server.coordinators.fast_path import KnownRequests
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, partitions_wanted
 from barnabas.server.coordinators.metadata_view import GroupConfigs, ImageTopics
@@ -248,7 +247,7 @@ def context_of(broker: Broker, request: Request) -> RequestContext:
         request.client_id,
         f"/{connection.peer[0]}",
         request.api_version,
-        lambda name: broker.allowed.topic(request, Operation.DESCRIBE, name),
+        lambda name: broker.allowed.visible(request, name),
         lambda: not connection.gone,
         broker.coordinators.groups.is_full,
     )

@@ -42,7 +42,7 @@ async def handle(
         )
     else:
         message.topic_names, denied = await broker.slices.split(
-            lambda name: broker.allowed.topic(request, Operation.DELETE, name), message.topic_names
+            lambda name: _may_delete(broker, request, name), message.topic_names
         )
         refused = [_refusal(name, uuids.ZERO) for name in denied]
     mutations = broker.mutations(request, strict_from=QUOTA_ERROR_FROM)
@@ -64,7 +64,7 @@ def _may(
         if known is None:
             return True  # answered UNKNOWN_TOPIC_ID, which tells nothing
         name = known.name
-    if broker.allowed.topic(request, Operation.DELETE, name):
+    if _may_delete(broker, request, name):
         return True
     # Who may not even describe the topic does not learn the name behind an id.
     shown = name if broker.allowed.topic(request, Operation.DESCRIBE, name) else topic.name
@@ -126,4 +126,11 @@ def _refuse(topics: Sequence[DeleteTopicState], error: KafkaError) -> DeleteTopi
         responses=[
             DeletableTopicResult(t.name, t.topic_id, error.code, error.message) for t in topics
         ]
+    )
+
+
+def _may_delete(broker: Broker, request: Request, name: str) -> bool:
+    allowed = broker.allowed
+    return allowed.cluster(request, Operation.DELETE) or allowed.topic(
+        request, Operation.DELETE, name
     )

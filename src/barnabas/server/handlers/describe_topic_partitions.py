@@ -47,7 +47,12 @@ async def handle(
     ):
         return await _refuse(broker, message, ErrorCode.INVALID_REQUEST)
     shown, denied = await slices.split(
-        lambda name: broker.allowed.topic(request, Operation.DESCRIBE, name), wanted
+        lambda name: (
+            broker.allowed.visible(request, name)
+            if everything
+            else broker.allowed.topic(request, Operation.DESCRIBE, name)
+        ),
+        wanted,
     )
     limit = broker.config.get_int("max.request.partition.size.limit")
     limit = max(1, min(limit, message.response_partition_limit))

@@ -51,6 +51,6 @@ async def _describe(broker: Broker, request: Request, transactional_id: str) -> 
     state.topics = [
         topic
         async for topic in broker.slices.each(state.topics)
-        if broker.allowed.topic(request, Operation.DESCRIBE, topic.topic)
+        if broker.allowed.visible(request, topic.topic)
     ]
     return state

@@ -56,8 +56,8 @@ def _denied(broker: Broker, request: Request, transactional_id: str | None) -> E
         ):
             return ErrorCode.NONE
         return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    if broker.allowed.cluster(request, Operation.IDEMPOTENT_WRITE) or (
-        broker.allowed.any_topic(request, Operation.WRITE, broker.image.topics.by_name)
+    if broker.allowed.any_topic(request, Operation.WRITE) or broker.allowed.cluster(
+        request, Operation.IDEMPOTENT_WRITE
     ):
         return ErrorCode.NONE
     return ErrorCode.CLUSTER_AUTHORIZATION_FAILED

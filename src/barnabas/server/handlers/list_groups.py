@@ -46,7 +46,7 @@ async def handle(
             found += answer.groups
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
         found, _ = await broker.slices.split(
-            lambda each: broker.allowed.resource(
+            lambda each: broker.allowed.quietly(
                 request, Operation.DESCRIBE, ResourceType.GROUP, each.group_id
             ),
             found,

@@ -53,7 +53,7 @@ async def handle(
             found = await _matching(broker, message.transactional_id_pattern, found)
     except KafkaError as error:
         return ListTransactionsResponse(error_code=error.code)
-    allowed = broker.allowed.resource
+    allowed = broker.allowed.quietly
     return ListTransactionsResponse(
         unknown_state_filters=unknown,
         transaction_states=[

@@ -193,7 +193,7 @@ def _refuse(error: ErrorCode, topics: list[MetadataResponseTopic]) -> MetadataRe
 
 def _all_topics(broker: Broker, request: Request) -> Iterator[MetadataResponseTopic | None]:
     for name, topic in broker.image.topics.by_name.items():
-        if broker.allowed.topic(request, Operation.DESCRIBE, name):
+        if broker.allowed.visible(request, name):
             yield from _topic(broker, request, topic)
 
 

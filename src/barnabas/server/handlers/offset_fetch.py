@@ -202,7 +202,7 @@ def _error(broker: Broker, request: Request, topic: OffsetFetchRequestTopics) ->
 
 def _shown(broker: Broker, request: Request, topic: OffsetFetchResponseTopics) -> bool:
     """Whether a topic of the whole list may be shown, and can be (by id: while it exists)."""
-    if not broker.allowed.topic(request, Operation.DESCRIBE, topic.name):
+    if not broker.allowed.visible(request, topic.name):
         return False
     if request.api_version >= IDS_FROM:
         known = broker.image.topics.by_name.get(topic.name)

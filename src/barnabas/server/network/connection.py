@@ -13,7 +13,8 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
-from barnabas.ports import Transport
+from barnabas.ports import Buffer, Transport
+from barnabas.security.errors import TlsFailed
 from barnabas.server.network.mute import Mute
 from barnabas.server.network.partial_frame import PartialFrame
 from barnabas.server.network.response_queue import ResponseQueue
@@ -38,8 +39,10 @@ from barnabas.wire.errors import ProtocolError
 from barnabas.wire.messages.produce_request import ProduceRequest
 
 if TYPE_CHECKING:
+    from barnabas.security.principal import Principal
     from barnabas.server.network.listener import ListenerContext
     from barnabas.server.requests.quotas import Quotas
+    from barnabas.server.security.session import Session
 
 log = logging.getLogger("barnabas.server")
 
@@ -69,11 +72,14 @@ class Connection:
         "_ended",
         "_frame",
         "_left",
+        "_logging_in",
+        "_max_frame",
         "_mute",
         "_paused",
         "_pending_bytes",
         "_pending_other",
         "_scratch",
+        "_table",
         "_trusted",
         "_uncut",
         "active_tick",
@@ -88,6 +94,7 @@ class Connection:
         "pending",
         "principal",
         "responses",
+        "session",
         "traffic_class",
     )
 
@@ -118,6 +125,11 @@ class Connection:
         self.client_id = ""
         self.header_tail = b""
         self.principal = context.principal
+        #: The login, on a listener with TLS or SASL; it decides which requests are served.
+        self.session: Session | None = None
+        self._table = context.table
+        self._logging_in = False
+        self._max_frame = context.max_request_bytes
         self.local = ("", 0)
         #: A long-polling Fetch, to be told when the client is gone.
         self.parked: Parked | None = None
@@ -157,10 +169,32 @@ class Connection:
         if self.traffic_class != CLIENT or self.held or self.pending or self.responses.holds:
             return
         context = self._context
-        if context.may_act_as_node(self):
+        if not self._logging_in and context.may_act_as_node(self):
             self.traffic_class = CONTROLLER if context.controller else REPLICA
             self.memory = context.budgets[self.traffic_class]
             self.responses.promote(self.memory)
+
+    def restrict(self, first_login_bytes: int | None = None) -> None:
+        """Serve only the requests of a login; before the first one, only small frames."""
+        self._table = self._context.login_table
+        if first_login_bytes is not None:
+            self._logging_in = True
+            self._max_frame = first_login_bytes
+
+    def admit(self, principal: Principal) -> None:
+        """The peer has logged in."""
+        self.principal = principal
+        self._table = self._context.table
+        self._logging_in = False
+        self._max_frame = self._context.max_request_bytes
+        self.header_tail = b""  # the next header decides the traffic class
+
+    def send_frame(self, data: Buffer) -> None:
+        """Send bytes of a login behind the responses that are ready."""
+        transport = self.responses.transport
+        if transport is not None and not self._closed:
+            self.responses.flush(at_once=True)
+            transport.write(_SIZE.pack(len(data)) + data)
 
     # -- transport callbacks ---------------------------------------------------------------------
 
@@ -172,12 +206,18 @@ class Connection:
         refusal = self._context.opened(self)
         if refusal is not None:
             self.fail(refusal)
-        elif not self._context.serving:
+            return
+        if self.session is not None:
+            self.session.begin()
+        if not self._context.serving:
             self._wait_to_begin()
 
     def connection_lost(self, error: BaseException | None) -> None:
         """The socket is gone; parked requests are forgotten, but for those that others wait for."""
-        del error
+        if self.session is not None:
+            self.session.end()
+            if isinstance(error, TlsFailed):
+                log.warning("closing connection from %s:%s: %s", *self.peer[:2], error)
         self._leave()
         self._closed = True
         self.responses.clear()
@@ -405,15 +445,18 @@ class Connection:
             )
 
     def _check_size(self, size: int) -> None:
-        if size < 8 or size > self._context.max_request_bytes:
+        if size < (0 if self._logging_in else 8) or size > self._max_frame:
             other = " (TLS or HTTP on a plain port?)" if size > 0 else ""
+            when = " before the login" if self._logging_in else ""
             raise ProtocolError(
-                f"frame of {size} bytes{other}; 8 to {self._context.max_request_bytes} are accepted"
+                f"frame of {size} bytes{other}; 8 to {self._max_frame} are accepted{when}"
             )
 
     # -- requests --------------------------------------------------------------------------------
 
     def _receive(self, frame: bytearray) -> None:
+        if self._logging_in and self.session is not None and self.session.intercept(frame):
+            return
         pending = self.pending
         if (self.backlog or self._mute) or (pending and self._must_wait(frame)):
             self._put_behind(frame)
@@ -436,8 +479,10 @@ class Connection:
     def _start(self, frame: bytearray, arrived_ns: int | None) -> None:
         api_key, api_version, correlation_id = _PREFIX.unpack_from(frame, 4)
         context = self._context
-        entry = context.table.get((api_key, api_version))
+        entry = self._table.get((api_key, api_version))
         if entry is None:
+            if self.session is not None and (api_key, api_version) in context.table:
+                raise ProtocolError(self.session.refusal())
             entry = context.unknown(api_key, api_version)
         tail = self.header_tail
         body = 12 + len(tail)

@@ -8,13 +8,14 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
-from barnabas.ports import Clock
+from barnabas.ports import Clock, StreamProtocol
 from barnabas.ports import Listener as Socket
 from barnabas.server.network.connection import Connection
 from barnabas.server.network.connection_rate import ConnectionRateLimiter
 from barnabas.server.requests.dispatch import API_VERSIONS, Entry
 from barnabas.server.requests.limits import HEADER_CACHE_BYTES, SCRATCH_BYTES
 from barnabas.server.scheduling.scheduler import Scheduler
+from barnabas.wire.apis import keys
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.headers import parse_request_header
 
@@ -24,9 +25,11 @@ if TYPE_CHECKING:
     from barnabas.server.network.memory_budget import MemoryBudget
     from barnabas.server.requests.quotas import Quotas
     from barnabas.server.requests.request_times import RequestRecorder
+    from barnabas.server.security.listener_security import ListenerSecurity
 
 log = logging.getLogger("barnabas.server")
 
+_LOGIN: Final = keys("ApiVersions", "SaslHandshake", "SaslAuthenticate")
 _LENGTH: Final = Struct(">h")
 #: The client ids of brokers, ours and Kafka's. They claim the replica class with the first small
 #: request, before a large Fetch could wait for the clients' memory.
@@ -57,6 +60,9 @@ class ListenerContext:
         self.controller = controller
         self.served_keys = tuple(dict.fromkeys(key for key, _ in table))
         self.table = table
+        self.login_table = {key: entry for key, entry in table.items() if key[0] in _LOGIN}
+        #: Set on a listener with TLS or SASL.
+        self.security: ListenerSecurity | None = None
         self.principal = principal
         self.max_request_bytes = max_request_bytes
         #: By traffic class.
@@ -91,9 +97,10 @@ class ListenerContext:
         for begin in early:
             begin()
 
-    def connect(self) -> Connection:
+    def connect(self) -> StreamProtocol:
         """Protocol factory of the listening socket."""
-        return Connection(self)
+        connection = Connection(self)
+        return connection if self.security is None else self.security.accept(connection)
 
     def opened(self, connection: Connection) -> str | None:
         """A client connected; says why it cannot stay."""
@@ -145,6 +152,8 @@ class ListenerContext:
 
     def close(self) -> None:
         """Stop accepting and close every connection."""
+        if self.security is not None:
+            self.security.close()
         if self.socket is not None:
             self.socket.close()
         for connection in list(self.connections):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from typing import Final
 
 from barnabas.config.broker import BrokerConfig
+from barnabas.config.endpoints import PROTOCOLS
 from barnabas.config.endpoints import Endpoint as ListenerConfig
+from barnabas.config.listener_security import authenticates
+from barnabas.config.values import ConfigError
 from barnabas.metadata.image.cluster import Endpoint
 from barnabas.ports import Network
 from barnabas.security.principal import ANONYMOUS
@@ -18,8 +20,6 @@ from barnabas.server.network.listener import ListenerContext
 from barnabas.server.requests.dispatch import build_table, unsupported_api_versions
 
 log = logging.getLogger("barnabas.server")
-
-PLAINTEXT_PROTOCOL: Final = 0
 
 
 class SocketServer:
@@ -76,7 +76,7 @@ class SocketServer:
                 each.name,
                 hostname if each.everywhere else each.host or hostname,
                 each.port or bound.get(each.name, 0),
-                PLAINTEXT_PROTOCOL,
+                PROTOCOLS.index(each.protocol),
             )
             for each in _of_kind(told, config, controller)
             or _of_kind(config.listeners, config, controller)
@@ -123,7 +123,7 @@ class SocketServer:
                 for endpoint in self._new():
                     try:
                         await self._open(endpoint, self._broker)
-                    except OSError as error:
+                    except (OSError, ConfigError) as error:
                         log.error("listener %s can't be opened: %s", endpoint, error)
         finally:
             self._following = False
@@ -162,6 +162,11 @@ class SocketServer:
             clock=broker.clock,
             quotas=broker.quotas,
         )
+        if endpoint.protocol != "PLAINTEXT":
+            from barnabas.server.security.listener_security import ListenerSecurity
+
+            context.security = ListenerSecurity(broker, endpoint.name)
+            await context.security.load()
         context.socket = await self._network.listen(
             endpoint.host or "",
             endpoint.port,
@@ -173,10 +178,22 @@ class SocketServer:
             return context
         if handlers is broker:
             self._addresses[endpoint.name] = endpoint
+            if not (
+                _is_loopback(context.socket.address[0]) or authenticates(config, endpoint.name)
+            ):
+                log.warning(
+                    "listener %s is open beyond this machine without authentication: anyone who "
+                    "reaches it may use it; `barnabas start --secure` sets up TLS and logins",
+                    endpoint,
+                )
         self.opened.append(context)
         if self._serving:
             context.serve()
         return context
+
+
+def _is_loopback(address: str) -> bool:
+    return address == "::1" or address.startswith("127.")
 
 
 def _of_kind(

@@ -30,6 +30,9 @@ _FEWER: Final = {
             "Heartbeat",
             "ListGroups",
             "ApiVersions",
+            "SaslHandshake",
+            "SaslAuthenticate",
+            "DescribeAcls",
             "InitProducerId",
             "AddOffsetsToTxn",
             "EndTxn",
@@ -54,7 +57,10 @@ _FEWER: Final = {
         ),
         FEW_ELEMENTS,
     ),
-    **dict.fromkeys(keys("ElectLeaders", "AlterClientQuotas"), DECIDED_ELEMENTS),
+    **dict.fromkeys(
+        keys("ElectLeaders", "AlterUserScramCredentials", "DeleteAcls", "AlterClientQuotas"),
+        DECIDED_ELEMENTS,
+    ),
     **dict.fromkeys(
         keys(
             "Produce",

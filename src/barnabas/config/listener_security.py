@@ -1,0 +1,132 @@
+"""The TLS and SASL settings of a listener: `listener.name.L.M.C`, else `listener.name.L.C`, else `C`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from barnabas.security.errors import SecurityConfigError
+from barnabas.security.jaas import parse_jaas
+from barnabas.security.principal_mapping import PrincipalMapper
+from barnabas.security.settings import ClientSecurity, client_security, tls_settings
+
+if TYPE_CHECKING:
+    from .broker import BrokerConfig
+
+STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+#: Names of `authorizer.class.name` that mean ACLs; the second is that of Kafka under ZooKeeper.
+AUTHORIZERS: Final = (STANDARD_AUTHORIZER, "kafka.security.authorizer.AclAuthorizer")
+SERVER_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
+JWKS_URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
+_PREFIXES: Final = ("ssl.", "sasl.", "connections.max.reauth.ms")
+
+
+def listener_settings(config: BrokerConfig, listener: str, mechanism: str = "") -> dict[str, str]:
+    """The security settings that are set for a listener and mechanism, without their prefixes."""
+    own = f"listener.name.{listener.lower()}."
+    found: dict[str, str] = {}
+    for prefix in ("", own, f"{own}{mechanism.lower()}."):
+        if prefix == own and config.protocols.get(listener) == "SASL_SSL":
+            found.pop("ssl.client.auth", None)  # as in Kafka (KIP-684), it needs the prefix there
+        for name, value in config.originals.items():
+            if name.startswith(prefix) and name[len(prefix) :].startswith(_PREFIXES):
+                found[name[len(prefix) :]] = value
+    return found
+
+
+def mechanisms(config: BrokerConfig, listener: str) -> list[str]:
+    """The SASL mechanisms of a listener; none if it has no SASL."""
+    if not config.protocols[listener].startswith("SASL"):
+        return []
+    names = listener_settings(config, listener).get("sasl.enabled.mechanisms", "GSSAPI")
+    return [name.strip() for name in names.split(",") if name.strip()]
+
+
+def client_auth(config: BrokerConfig, listener: str) -> str:
+    """Whether a listener's clients show a certificate: none, requested or required."""
+    return listener_settings(config, listener).get("ssl.client.auth", "none").strip().lower()
+
+
+def authenticates(config: BrokerConfig, listener: str) -> bool:
+    """Whether a listener admits no anonymous client."""
+    protocol = config.protocols[listener]
+    return protocol.startswith("SASL") or (
+        protocol == "SSL" and client_auth(config, listener) == "required"
+    )
+
+
+def plain_users(config: BrokerConfig, listener: str) -> dict[str, str]:
+    """The passwords of a listener's PLAIN users. Raises `SecurityConfigError`."""
+    jaas = listener_settings(config, listener, "PLAIN").get("sasl.jaas.config")
+    options = parse_jaas(jaas).options if jaas else {}
+    return {k.removeprefix("user_"): v for k, v in options.items() if k.startswith("user_")}
+
+
+def super_users(config: BrokerConfig) -> list[str]:
+    """The principals of `super.users`, which semicolons separate."""
+    return [
+        name.strip() for name in config.originals.get("super.users", "").split(";") if name.strip()
+    ]
+
+
+def node_security(config: BrokerConfig, listener: str) -> ClientSecurity:
+    """How this node connects to a listener of another. Raises `SecurityConfigError`."""
+    protocol = config.protocols.get(listener.upper(), "PLAINTEXT")
+    kind = "controller" if listener.upper() in config.controller_listener_names else "inter.broker"
+    mechanism = config.get_str(f"sasl.mechanism.{kind}.protocol")
+    if protocol.startswith("SASL") and mechanism not in SERVER_MECHANISMS:
+        raise SecurityConfigError(
+            f"set sasl.mechanism.{kind}.protocol to one of the listener's mechanisms"
+        )
+    settings = listener_settings(config, listener.upper(), mechanism)
+    return client_security({**settings, "security.protocol": protocol, "sasl.mechanism": mechanism})
+
+
+def problems(config: BrokerConfig) -> Iterator[str]:
+    """A sentence for each security setting that the node cannot run with. Files are not read."""
+    for endpoint in config.listeners:
+        try:
+            _check(config, endpoint.name)
+        except SecurityConfigError as error:
+            yield f"Listener {endpoint.name}: {str(error).rstrip('.')}."
+    for name in super_users(config):
+        if ":" not in name:
+            yield f"super.users: {name} needs a type, as in User:{name}; semicolons separate users."
+    if config.originals.get("allow.everyone.if.no.acl.found", "false").strip().lower() not in (
+        "true",
+        "false",
+    ):
+        yield "allow.everyone.if.no.acl.found must be true or false."
+
+
+def _check(config: BrokerConfig, listener: str) -> None:
+    settings = listener_settings(config, listener)
+    if config.protocols[listener].endswith("SSL"):
+        tls = tls_settings(settings)
+        if not (tls.keystore_location or tls.key_pem or tls.key_location):
+            raise SecurityConfigError(
+                "TLS needs ssl.keystore.location, or ssl.keystore.key with its chain"
+            )
+        if client_auth(config, listener) not in ("none", "requested", "required"):
+            raise SecurityConfigError("ssl.client.auth must be none, requested or required")
+        PrincipalMapper(settings.get("ssl.principal.mapping.rules", ""))
+    offered = mechanisms(config, listener)
+    if config.protocols[listener].startswith("SASL") and not offered:
+        raise SecurityConfigError("sasl.enabled.mechanisms is empty")
+    for mechanism in offered:
+        prefix = f"listener.name.{listener.lower()}.{mechanism.lower()}."
+        if mechanism not in SERVER_MECHANISMS:
+            raise SecurityConfigError(
+                f"the node does not support SASL mechanism {mechanism}; set "
+                f"sasl.enabled.mechanisms to some of {', '.join(SERVER_MECHANISMS)}"
+            )
+        if mechanism == "PLAIN" and not plain_users(config, listener):
+            raise SecurityConfigError(
+                f'PLAIN has no users; add user_NAME="PASSWORD" to {prefix}sasl.jaas.config'
+            )
+        if mechanism == "OAUTHBEARER" and not listener_settings(config, listener, mechanism).get(
+            JWKS_URL
+        ):
+            raise SecurityConfigError(
+                f"OAUTHBEARER needs {JWKS_URL}; unsigned tokens are not accepted"
+            )

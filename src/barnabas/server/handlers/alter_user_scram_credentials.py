@@ -1,0 +1,36 @@
+"""AlterUserScramCredentials (key 51), version 0; broker and controller listeners (KIP-554).
+
+Per user: CLUSTER_AUTHORIZATION_FAILED, UNACCEPTABLE_CREDENTIAL, UNSUPPORTED_SASL_MECHANISM,
+DUPLICATE_RESOURCE, RESOURCE_NOT_FOUND, POLICY_VIOLATION.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.metadata.controller.scram import alter_scram_credentials
+from barnabas.security.operations import Operation
+from barnabas.server.controller.forwarding import refusal
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
+from barnabas.wire.messages.alter_user_scram_credentials_request import (
+    AlterUserScramCredentialsRequest,
+)
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(
+    broker: Broker, request: Request, message: AlterUserScramCredentialsRequest
+) -> Message:
+    """Set and remove the credentials of users."""
+    if not broker.allowed.cluster(request, Operation.ALTER):
+        return refusal(
+            message, KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
+        )
+    try:
+        return await broker.submit(lambda image: alter_scram_credentials(image, message))
+    except KafkaError as error:
+        return refusal(message, error)

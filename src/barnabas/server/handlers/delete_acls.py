@@ -1,0 +1,46 @@
+"""DeleteAcls (key 31), versions 1-3; broker and controller listeners (KIP-140).
+
+v2 flexible; v3 user resources. Per filter: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED,
+INVALID_REQUEST, POLICY_VIOLATION.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.metadata.controller.acls import delete_acls
+from barnabas.security.operations import Operation
+from barnabas.server.security.acl_access import check_access, filter_of
+from barnabas.wire.errors import KafkaError
+from barnabas.wire.messages.delete_acls_request import DeleteAclsRequest
+from barnabas.wire.messages.delete_acls_response import (
+    DeleteAclsFilterResult,
+    DeleteAclsMatchingAcl,
+    DeleteAclsResponse,
+)
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(
+    broker: Broker, request: Request, message: DeleteAclsRequest
+) -> DeleteAclsResponse:
+    """Remove the entries that the filters match, and list them."""
+    slices = broker.slices
+    try:
+        check_access(broker, request, Operation.ALTER)
+        filters = await slices.map(filter_of, message.filters)
+        matched = await broker.submit(lambda image: delete_acls(image, filters))
+    except KafkaError as error:
+        refusal = DeleteAclsFilterResult(error.code, error.message)
+        return DeleteAclsResponse(filter_results=[refusal] * len(message.filters))
+    return DeleteAclsResponse(
+        filter_results=[
+            DeleteAclsFilterResult(
+                0, None, await slices.map(lambda acl: DeleteAclsMatchingAcl(0, None, *acl), acls)
+            )
+            async for acls in slices.each(matched)
+        ]
+    )

@@ -1,0 +1,40 @@
+"""DescribeAcls (key 29), versions 1-3; broker and controller listeners (KIP-140).
+
+v2 flexible; v3 user resources. Errors: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_REQUEST.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.security.operations import Operation
+from barnabas.server.security.acl_access import check_access, filter_of
+from barnabas.wire.errors import KafkaError
+from barnabas.wire.messages.describe_acls_request import DescribeAclsRequest
+from barnabas.wire.messages.describe_acls_response import (
+    AclDescription,
+    DescribeAclsResource,
+    DescribeAclsResponse,
+)
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+async def handle(
+    broker: Broker, request: Request, message: DescribeAclsRequest
+) -> DescribeAclsResponse:
+    """The entries that a filter matches, by resource pattern."""
+    try:
+        check_access(broker, request, Operation.DESCRIBE)
+        wanted = filter_of(message)
+    except KafkaError as error:
+        return DescribeAclsResponse(error_code=error.code, error_message=error.message)
+    resources: dict[tuple[int, str, int], DescribeAclsResource] = {}
+    async for acl in broker.slices.each(broker.image.acls.acls.values()):
+        if wanted.matches(acl):
+            if acl[:3] not in resources:
+                resources[acl[:3]] = DescribeAclsResource(*acl[:3], [])
+            resources[acl[:3]].acls.append(AclDescription(*acl[3:]))
+    return DescribeAclsResponse(resources=list(resources.values()))

@@ -1,0 +1,39 @@
+"""SaslHandshake (key 17), versions 0-1; broker and controller listeners (KIP-43).
+
+After v0 the SASL messages come as bare frames, after v1 in SaslAuthenticate. Errors:
+UNSUPPORTED_SASL_MECHANISM, which ends the connection; ILLEGAL_SASL_STATE.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.server.requests.dispatch import encode_response
+from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages.sasl_handshake_request import SaslHandshakeRequest
+from barnabas.wire.messages.sasl_handshake_response import SaslHandshakeResponse
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+
+
+def handle(
+    broker: Broker, request: Request, message: SaslHandshakeRequest
+) -> SaslHandshakeResponse | None:
+    """Agree on a mechanism."""
+    del broker
+    session = request.connection.session
+    error = (
+        ErrorCode.ILLEGAL_SASL_STATE
+        if session is None
+        else session.handshake(message.mechanism, request.api_version)
+    )
+    if session is None or error == ErrorCode.ILLEGAL_SASL_STATE:
+        return SaslHandshakeResponse(error)
+    response = SaslHandshakeResponse(error, session.mechanisms)
+    if not error:
+        return response
+    reason = f"mechanism {message.mechanism[:40]!r} is not among {', '.join(session.mechanisms)}"
+    session.fail_later(reason, encode_response(request, response, flexible=False))
+    return None

@@ -1,0 +1,1 @@
+"""Authentication of connections, and the node's authorizer."""

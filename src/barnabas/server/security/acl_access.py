@@ -1,0 +1,43 @@
+"""What the three ACL APIs check first."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.security.acls import AclFilter
+from barnabas.security.operations import Operation
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+    from barnabas.server.requests.request import Request
+    from barnabas.wire.messages.delete_acls_request import DeleteAclsFilter
+    from barnabas.wire.messages.describe_acls_request import DescribeAclsRequest
+
+
+def check_access(broker: Broker, request: Request, operation: Operation) -> None:
+    """Raises `KafkaError` unless the principal may do this to the cluster, and ACLs are on."""
+    if not broker.allowed.cluster(request, operation):
+        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
+    if not broker.allowed.enabled:
+        raise KafkaError(
+            ErrorCode.SECURITY_DISABLED, "No authorizer is configured: set authorizer.class.name."
+        )
+
+
+def filter_of(asked: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
+    """Raises `KafkaError` INVALID_REQUEST for a number that means nothing."""
+    found = AclFilter(
+        asked.resource_type_filter,
+        asked.resource_name_filter,
+        asked.pattern_type_filter,
+        asked.principal_filter,
+        asked.host_filter,
+        asked.operation,
+        asked.permission_type,
+    )
+    if not found.known:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, "A filter has an unknown type, operation or permission."
+        )
+    return found

@@ -1,0 +1,38 @@
+"""The node's authorizer, as its configuration asks for it, and kept up with the metadata's ACLs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.config.listener_security import super_users
+from barnabas.security.authorizer import AllowAll, Authorizer
+from barnabas.security.standard_authorizer import StandardAuthorizer
+
+if TYPE_CHECKING:
+    from barnabas.config.broker import BrokerConfig
+    from barnabas.metadata.delta import MetadataDelta
+    from barnabas.metadata.image import MetadataImage
+    from barnabas.server.broker import Broker
+
+
+def make_authorizer(config: BrokerConfig) -> Authorizer:
+    """Without `authorizer.class.name` everybody may do everything."""
+    if not config.get_str("authorizer.class.name"):
+        return AllowAll()
+    allow = config.originals.get("allow.everyone.if.no.acl.found", "").strip().lower() == "true"
+    return StandardAuthorizer(super_users(config), allow_if_no_acl=allow)
+
+
+def load_acls(broker: Broker, authorizer: Authorizer) -> None:
+    """Call once the metadata has caught up. Until then only super users may act, since a deny
+    could be missing."""
+    if not isinstance(authorizer, StandardAuthorizer):
+        return
+
+    def publish(old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
+        del delta
+        if new.acls.acls is not old.acls.acls:
+            authorizer.load(new.acls.acls.values())
+
+    authorizer.load(broker.image.acls.acls.values())
+    broker.metadata.subscribe(publish)

@@ -1,0 +1,171 @@
+"""What one secured listener needs for its logins: TLS context, passwords, token keys."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from barnabas.config import listener_security as settings_of
+from barnabas.config.values import ConfigError
+from barnabas.security.errors import SecurityConfigError
+from barnabas.security.principal_mapping import PrincipalMapper, subject_of
+from barnabas.security.sasl import (
+    OAUTHBEARER,
+    PLAIN,
+    OAuthBearerServer,
+    PlainServer,
+    ServerExchange,
+)
+from barnabas.security.scram import MECHANISMS, ScramCredential, ScramServer
+from barnabas.security.settings import tls_settings
+from barnabas.server.security.session import Session
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+    from barnabas.config.broker import BrokerConfig
+    from barnabas.host.oauth import JwtValidator
+    from barnabas.ports import StreamProtocol
+    from barnabas.server.broker import Broker
+    from barnabas.server.network.connection import Connection
+
+log = logging.getLogger("barnabas.server")
+
+#: The largest frame before login, unless sasl.server.max.receive.size is set: room for a large token.
+LOGIN_FRAME_BYTES: Final = 64 * 1024
+#: How often key stores are looked at for changes.
+RELOAD_MS: Final = 2_000
+#: The least time between two fetches of token keys.
+JWKS_PAUSE_MS: Final = 10_000
+
+
+class ListenerSecurity:
+    """The security of one listener. `load` must come before the first connection."""
+
+    def __init__(self, broker: Broker, name: str) -> None:
+        config = broker.config
+        self.broker = broker
+        self.name = name
+        self.protocol = config.protocols[name]
+        self.mechanisms = settings_of.mechanisms(config, name)
+        settings = settings_of.listener_settings(config, name)
+        self.login_frame_bytes = int(
+            settings.get("sasl.server.max.receive.size", LOGIN_FRAME_BYTES)
+        )
+        #: Connections that have not logged in yet, oldest first.
+        self.pending: dict[Session, None] = {}
+        self._mapper = PrincipalMapper(settings.get("ssl.principal.mapping.rules", ""))
+        self._passwords = settings_of.plain_users(config, name) if PLAIN in self.mechanisms else {}
+        self._secret = broker.ports.random.bytes(32)
+        self._tls: SSLContext | None = None
+        self._validator: JwtValidator | None = None
+        self._jwks_interval_ms = self._jwks_fetched_ms = 0
+        self._closed = False
+
+    async def load(self) -> None:
+        """Read the stores and fetch token keys; from then on keep them fresh. Raises `ConfigError`."""
+        broker = self.broker
+        try:
+            self._tls = await broker.executor.run(partial(tls_context, broker.config, self.name))
+        except SecurityConfigError as error:
+            raise ConfigError(f"Listener {self.name}: {error}") from None
+        if OAUTHBEARER in self.mechanisms:
+            self._validator = self._make_validator()
+            await self._fetch_keys(self._validator)
+        broker.spawn(self._keep_fresh())
+
+    def close(self) -> None:
+        """The listener is closed."""
+        self._closed = True
+
+    def accept(self, connection: Connection) -> StreamProtocol:
+        """Put a new connection behind its login, and behind TLS if the listener has it."""
+        session = connection.session = Session(self, connection)
+        if self._tls is None:
+            return connection
+        from barnabas.host.tls import TlsStream
+
+        return TlsStream(connection, self._tls, None, session.tls_established)
+
+    def user_of(self, certificate: bytes) -> str:
+        """The user that a client's certificate names. Raises `LoginFailed`."""
+        return self._mapper.name(subject_of(certificate))
+
+    def exchange(self, mechanism: str) -> ServerExchange:
+        """Begin a login with one of `mechanisms`."""
+        if mechanism == PLAIN:
+            return PlainServer(self._passwords)
+        if mechanism == OAUTHBEARER:
+            assert self._validator is not None
+            return OAuthBearerServer(self._validator.validate)
+        nonce = self.broker.ports.random.bytes(18).hex()
+        return ScramServer(MECHANISMS[mechanism], self._credential, nonce, self._secret)
+
+    def max_reauth_ms(self, mechanism: str) -> int:
+        """How long a login lasts; 0 without an end."""
+        settings = settings_of.listener_settings(self.broker.config, self.name, mechanism)
+        return max(0, int(settings.get("connections.max.reauth.ms", 0)))
+
+    def _credential(self, mechanism: int, user: str) -> ScramCredential | None:
+        return self.broker.image.scram.credentials.get((mechanism, user))
+
+    def _make_validator(self) -> JwtValidator:
+        from barnabas.host.oauth import JwtValidator
+        from barnabas.security.jaas import parse_jaas
+
+        settings = settings_of.listener_settings(self.broker.config, self.name, OAUTHBEARER)
+        oauth = {name.removeprefix("sasl.oauthbearer."): value for name, value in settings.items()}
+        jaas = settings.get("sasl.jaas.config")
+        self._jwks_interval_ms = int(oauth.get("jwks.endpoint.refresh.ms", 3_600_000))
+        audience = [each.strip() for each in oauth.get("expected.audience", "").split(",")]
+        return JwtValidator(
+            settings[settings_of.JWKS_URL],
+            ca=parse_jaas(jaas).options.get("ssl.truststore.location") if jaas else None,
+            issuer=oauth.get("expected.issuer") or None,
+            audience=list(filter(None, audience)),
+            subject_claim=oauth.get("sub.claim.name", "sub"),
+            skew_s=int(oauth.get("clock.skew.seconds", 30)),
+        )
+
+    async def _fetch_keys(self, validator: JwtValidator) -> None:
+        """A provider that is away stops neither the node nor its other mechanisms."""
+        self._jwks_fetched_ms = self.broker.clock.monotonic_ms()
+        try:
+            await self.broker.executor.run(validator.refresh)
+        except (OSError, ValueError) as error:
+            validator.stale = True
+            log.error("listener %s: no keys from %s: %s", self.name, settings_of.JWKS_URL, error)
+
+    async def _keep_fresh(self) -> None:
+        broker, reported = self.broker, ""
+        while not self._closed and (self._tls is not None or self._validator is not None):
+            await broker.clock.sleep(RELOAD_MS)
+            try:
+                context = await broker.executor.run(partial(tls_context, broker.config, self.name))
+            except SecurityConfigError as error:
+                if reported != str(error):
+                    log.error("listener %s keeps its certificate. %s", self.name, error)
+                reported = str(error)
+            else:
+                if context is not self._tls:
+                    log.info("listener %s: certificates reloaded", self.name)
+                self._tls, reported = context, ""
+            if (validator := self._validator) is not None:
+                due_ms = (
+                    min(JWKS_PAUSE_MS, self._jwks_interval_ms)
+                    if validator.stale
+                    else self._jwks_interval_ms
+                )
+                if broker.clock.monotonic_ms() >= self._jwks_fetched_ms + due_ms:
+                    await self._fetch_keys(validator)
+
+
+def tls_context(config: BrokerConfig, listener: str) -> SSLContext | None:
+    """A listener's context, if it has TLS. May block. Raises `SecurityConfigError`."""
+    if not config.protocols.get(listener, "").endswith("SSL"):
+        return None
+    from barnabas.host.keystores import server_context
+
+    settings = tls_settings(settings_of.listener_settings(config, listener))
+    return server_context(settings, settings_of.client_auth(config, listener))

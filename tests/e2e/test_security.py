@@ -1,0 +1,360 @@
+"""TLS, SASL and ACLs between a real node and real clients: ours and librdkafka."""
+
+import asyncio
+import json
+import logging
+import os
+import socket
+import struct
+import time
+from base64 import urlsafe_b64encode
+
+import confluent_kafka
+import jwt
+import pytest
+from confluent_kafka import admin as rd
+from cryptography.hazmat.primitives.asymmetric import rsa
+
+from barnabas import Admin, AuthenticationFailed, Consumer, KafkaError, Producer, sync
+from barnabas.config.listener_security import STANDARD_AUTHORIZER
+from barnabas.config.values import ConfigError
+from barnabas.host.certificates import issue, make_authority
+from barnabas.testing import Broker
+from barnabas.wire.errors import ErrorCode
+from barnabas.wire.headers import request_frame
+from barnabas.wire.messages.sasl_handshake_request import SaslHandshakeRequest
+
+CA = make_authority("test CA")
+NODE = issue(CA, "node", ["127.0.0.1"])
+PASSWORD = "s3cret ²,=pass"
+USERS = f'PlainLoginModule required user_admin="{PASSWORD}" user_alice="{PASSWORD}";'
+SIGNER = rsa.generate_private_key(65537, 2048)
+
+
+def node(protocol, **more):
+    return {
+        "listener.security.protocol.map": f"PLAINTEXT:{protocol},CONTROLLER:PLAINTEXT",
+        "ssl.keystore.key": NODE.key,
+        "ssl.keystore.certificate.chain": NODE.certificate,
+        "ssl.truststore.certificates": CA.certificate,
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+        "listener.name.plaintext.plain.sasl.jaas.config": USERS,
+        "connection.failed.authentication.delay.ms": 1,
+        **{name.replace("_", "."): value for name, value in more.items()},
+    }
+
+
+def client(broker, user="admin", **more):
+    return {
+        "bootstrap.servers": broker.bootstrap_servers,
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.pem": CA.certificate,
+        "sasl.mechanism": "PLAIN",
+        "sasl.username": user,
+        "sasl.password": PASSWORD,
+        **{name.replace("_", "."): value for name, value in more.items()},
+    }
+
+
+def token(subject="alice", key=SIGNER, life=600, **claims):
+    now = int(time.time())
+    claims = {"sub": subject, "iss": "idp", "aud": "kafka", "iat": now, "exp": now + life, **claims}
+    return jwt.encode(claims, key, "RS256" if key else "none", {"kid": "one"})
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory):
+    jwks = tmp_path_factory.mktemp("idp") / "jwks.json"
+    key = jwt.algorithms.RSAAlgorithm.to_jwk(SIGNER.public_key(), as_dict=True)
+    jwks.write_text(json.dumps({"keys": [{**key, "kid": "one"}]}))
+    settings = node(
+        "SASL_SSL",
+        authorizer_class_name=STANDARD_AUTHORIZER,
+        super_users="User:admin;User:scram",
+        sasl_enabled_mechanisms="PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
+        sasl_oauthbearer_jwks_endpoint_url=jwks.as_uri(),
+        sasl_oauthbearer_expected_issuer="idp",
+        sasl_oauthbearer_expected_audience="kafka",
+    )
+    with Broker(settings) as broker:
+        admin = rd.AdminClient(client(broker))
+        for mechanism in (rd.ScramMechanism.SCRAM_SHA_256, rd.ScramMechanism.SCRAM_SHA_512):
+            new = rd.UserScramCredentialUpsertion(
+                "scram", rd.ScramCredentialInfo(mechanism, 4096), PASSWORD.encode()
+            )
+            admin.alter_user_scram_credentials([new])["scram"].result(30)
+        del admin
+        yield broker
+
+
+def round_trip(settings, topic, values):
+    async def scenario():
+        async with Producer(settings) as producer:
+            await (await producer.send_many(topic, values))
+        found = []
+        async with Consumer(topic, settings, auto_offset_reset="earliest") as consumer:
+            async for event in consumer:
+                found.append(event.value)
+                if len(found) == len(values):
+                    return found
+
+    return asyncio.run(scenario())
+
+
+def connect(settings):
+    with sync.Admin(settings) as admin:
+        return admin.list_topics()
+
+
+@pytest.mark.effect_of(
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "ssl.keystore.key",
+    "ssl.keystore.certificate.chain",
+)
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"])
+def test_both_clients_log_in_with_each_mechanism(secured, mechanism):
+    settings = client(
+        secured, "scram" if "SCRAM" in mechanism else "admin", sasl_mechanism=mechanism
+    )
+    if mechanism == "OAUTHBEARER":
+        settings["oauth_cb"] = lambda _: (token("admin"), time.time() + 600)
+    values = [os.urandom(size) for size in (1, 20_000, 900_000, 900_000, 5)]
+    assert round_trip(settings, mechanism, values) == values
+    producer, errors = confluent_kafka.Producer(settings), []
+    producer.produce(mechanism, values[2], on_delivery=lambda error, _: errors.append(error))
+    producer.flush(30)
+    assert errors == [None]
+
+
+@pytest.mark.parametrize(
+    ("change", "cause", "logged"),
+    [
+        ({"sasl_password": "wrong"}, "wrong user name or password", "login of 'admin'"),
+        ({"sasl_username": "nobody"}, "wrong user name or password", "login of 'nobody'"),
+        (
+            {"sasl_mechanism": "SCRAM-SHA-256", "sasl_username": "scram", "sasl_password": "wrong"},
+            "wrong user name or password",
+            "login of 'scram'",
+        ),
+        ({"sasl_mechanism": "SCRAM-SHA-256"}, "wrong user name or password", "login of 'admin'"),
+        (
+            {"sasl_mechanism": "GSSAPI", "sasl_password": None},
+            "does not offer GSSAPI.*'PLAIN'",
+            "'GSSAPI' is not among",
+        ),
+        (
+            {"ssl_ca_pem": make_authority("other").certificate},
+            "must hold the CA",
+            "does not accept this broker",
+        ),
+        (
+            {"bootstrap_servers": "localhost:{port}"},
+            "for another host",
+            "does not accept this broker",
+        ),
+        ({"security_protocol": "PLAINTEXT"}, "speaks TLS", "sent plaintext to a TLS listener"),
+    ],
+)
+def test_a_wrong_setting_fails_at_once_with_its_cause(secured, caplog, change, cause, logged):
+    settings = client(secured, **change)
+    settings["bootstrap.servers"] = settings["bootstrap.servers"].format(port=secured.port)
+    with pytest.raises(AuthenticationFailed, match=cause) as raised:
+        connect(settings)
+    deadline = time.monotonic() + 30
+    while logged not in caplog.text and time.monotonic() < deadline:
+        time.sleep(0.01)
+    assert caplog.text.count(logged) == 1
+    assert PASSWORD not in caplog.text + str(raised.value)
+
+
+def test_a_client_without_a_login_is_told_that_it_needs_one(secured):
+    with pytest.raises(AuthenticationFailed, match="needs a login.*SCRAM-SHA-256"):
+        round_trip(client(secured, security_protocol="SSL"), "t", [b"x"])
+
+
+@pytest.mark.effect_of(
+    "sasl.oauthbearer.jwks.endpoint.url",
+    "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.expected.audience",
+)
+@pytest.mark.parametrize(
+    "bad",
+    [
+        lambda: token(key=None),
+        lambda: token(key=rsa.generate_private_key(65537, 2048)),
+        lambda: token(iss="other"),
+        lambda: token(aud="other"),
+        lambda: token(life=-3600),
+        lambda: token(subject=""),
+        lambda: urlsafe_b64encode(b"[" * 9_999).decode() + ".e30.AA",
+    ],
+)
+def test_a_bad_token_is_refused(secured, bad):
+    with pytest.raises(AuthenticationFailed, match="token"):
+        connect({**client(secured, sasl_mechanism="OAUTHBEARER"), "oauth_cb": bad})
+
+
+@pytest.mark.effect_of("authorizer.class.name")
+def test_acls_deny_by_default_and_denials_are_audited(secured, caplog):
+    caplog.set_level(logging.INFO, "barnabas.audit")
+    alice = client(secured, "alice")
+    round_trip(client(secured), "shop.orders", [b"first"])
+    with pytest.raises(KafkaError) as raised:
+        round_trip(alice, "shop.orders", [b"x"])
+    assert raised.value.code in (
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+    )
+    assert "denied: 'User:alice' from 127.0.0.1 may not" in caplog.text
+    admin = rd.AdminClient(client(secured))
+    shop = (rd.ResourceType.TOPIC, "shop.", rd.ResourcePatternType.PREFIXED, "User:alice", "*")
+    acl = rd.AclBinding(*shop, rd.AclOperation.ALL, rd.AclPermissionType.ALLOW)
+    admin.create_acls([acl])[acl].result(30)
+    assert round_trip(alice, "shop.orders", [b"x"]) == [b"first"]
+    every = rd.AclBindingFilter(*shop, rd.AclOperation.ANY, rd.AclPermissionType.ANY)
+    assert admin.describe_acls(every).result(30) == [acl]
+    assert admin.delete_acls([every])[every].result(30) == [acl]
+    with pytest.raises(KafkaError):
+        round_trip(alice, "shop.orders", [b"x"])
+
+
+def test_describe_configs_shows_no_secret(secured):
+    resource = rd.ConfigResource(rd.ResourceType.BROKER, "1")
+    admin = rd.AdminClient(client(secured))
+    entries = admin.describe_configs([resource])[resource].result(30)
+    shown = repr([(e.value, [s.value for s in e.synonyms.values()]) for e in entries.values()])
+    assert "SASL_SSL" in shown
+    assert "s3cret" not in shown
+    assert "PRIVATE KEY" not in shown
+
+
+@pytest.mark.effect_of(
+    "ssl.client.auth", "ssl.principal.mapping.rules", "ssl.truststore.certificates"
+)
+def test_a_client_certificate_names_the_user():
+    settings = node(
+        "SSL",
+        ssl_client_auth="required",
+        ssl_principal_mapping_rules="RULE:^CN=(.*)$/$1/L,DEFAULT",
+        authorizer_class_name=STANDARD_AUTHORIZER,
+        super_users="User:alice",
+    )
+
+    def showing(identity):
+        return client(
+            broker,
+            security_protocol="SSL",
+            ssl_key_pem=identity.key,
+            ssl_certificate_pem=identity.certificate,
+        )
+
+    with Broker(settings) as broker:
+        assert round_trip(showing(issue(CA, "Alice")), "t", [b"x"]) == [b"x"]
+        with pytest.raises(KafkaError, match="AUTHORIZATION_FAILED"):
+            round_trip(showing(issue(CA, "Bob")), "t", [b"x"])
+        with pytest.raises(AuthenticationFailed, match="needs a client certificate"):
+            connect(client(broker, security_protocol="SSL"))
+        with pytest.raises(AuthenticationFailed, match="does not accept this client"):
+            connect(showing(issue(make_authority("test CA 2"), "Alice")))
+
+
+@pytest.mark.effect_of("ssl.keystore.location")
+def test_a_new_certificate_is_served_without_a_restart(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("barnabas.server.security.listener_security.RELOAD_MS", 10)
+    store, other = tmp_path / "node.pem", make_authority("next CA")
+    store.write_text(NODE.key + NODE.certificate)
+    with Broker(node("SASL_SSL", ssl_keystore_location=str(store))) as broker:
+        store.write_text("half a file")
+        while "keeps its certificate" not in caplog.text:
+            time.sleep(0.01)
+        connect(client(broker))
+        caplog.clear()
+        caplog.set_level(logging.INFO, "barnabas.server")
+        renewed = issue(other, "node", ["127.0.0.1"])
+        store.write_text(renewed.key + renewed.certificate)
+        while "certificates reloaded" not in caplog.text:
+            time.sleep(0.01)
+        connect(client(broker, ssl_ca_pem=other.certificate))
+        with pytest.raises(AuthenticationFailed):
+            connect(client(broker))
+
+
+@pytest.mark.effect_of("connections.max.reauth.ms")
+def test_the_client_logs_in_again_on_the_same_connection():
+    with Broker(node("SASL_PLAINTEXT", connections_max_reauth_ms=1500), clock="virtual") as broker:
+
+        async def scenario():
+            with broker.on_its_clock():
+                async with Admin(client(broker, security_protocol="SASL_PLAINTEXT")) as admin:
+                    await admin.list_topics()
+                    listener = next(each for each in broker._node.listeners if not each.controller)
+                    before = listener.accepted
+                    for _ in range(3):
+                        await broker.advance_async(2000)
+                        await asyncio.gather(admin.list_topics(), admin.list_topics())
+                    return listener.accepted - before
+
+        assert asyncio.run(scenario()) == 0
+
+
+def raw_login(broker, message):
+    """SaslHandshake v0 and a bare token, as older clients send them."""
+    sock = socket.create_connection(("127.0.0.1", broker.port), timeout=30)
+    sock.sendall(request_frame(SaslHandshakeRequest("PLAIN"), 0, 1, "old"))
+    (size,) = struct.unpack(">i", sock.recv(4, socket.MSG_WAITALL))
+    assert sock.recv(size, socket.MSG_WAITALL)[4:6] == b"\0\0"
+    sock.sendall(struct.pack(">i", len(message)) + message)
+    return sock
+
+
+def is_closed(sock):
+    try:
+        return sock.recv(1) == b""
+    except ConnectionResetError:
+        return True
+
+
+@pytest.mark.effect_of("sasl.server.max.receive.size", "connection.failed.authentication.delay.ms")
+def test_before_its_login_a_peer_gets_little(monkeypatch, caplog):
+    settings = node(
+        "SASL_PLAINTEXT",
+        sasl_server_max_receive_size=1000,
+        connection_failed_authentication_delay_ms=500,
+    )
+    with Broker(settings, clock="virtual") as broker:
+        address = ("127.0.0.1", broker.port)
+        with raw_login(broker, f"\0admin\0{PASSWORD}".encode()) as sock:
+            assert sock.recv(4, socket.MSG_WAITALL) == bytes(4)
+        with raw_login(broker, b"\0a\0b") as sock:
+            assert is_closed(sock)
+        with socket.create_connection(address, timeout=30) as sock:
+            sock.sendall(struct.pack(">i", 1001))
+            assert is_closed(sock)
+        monkeypatch.setattr("barnabas.server.security.session.MAX_PENDING", 2)
+        silent = [socket.create_connection(address, timeout=30) for _ in range(3)]
+        assert is_closed(silent[0])
+        for sock in silent:
+            sock.close()
+        monkeypatch.setattr("barnabas.server.security.session.LOGIN_TIMEOUT_MS", 50)
+        with socket.create_connection(address, timeout=30) as sock:
+            assert is_closed(sock)
+    assert "no login within" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("change", "sentence"),
+    [
+        ({"sasl_enabled_mechanisms": "GSSAPI"}, "does not support SASL mechanism GSSAPI"),
+        ({"sasl_enabled_mechanisms": "OAUTHBEARER"}, "unsigned tokens are not accepted"),
+        (
+            {"ssl_keystore_location": "/nowhere.p12"},
+            "keystore /nowhere.p12 cannot be used: No such file",
+        ),
+        ({"ssl_keystore_key": issue(CA, "x").key}, "does not belong to the certificate"),
+        ({"super_users": "admin"}, "as in User:admin"),
+    ],
+)
+def test_a_node_does_not_start_with_unusable_settings(change, sentence):
+    with pytest.raises(ConfigError, match=sentence), Broker(node("SASL_SSL", **change)):
+        pass
