@@ -92,11 +92,13 @@ def round_trip(settings, topic, values):
         async with Producer(settings) as producer:
             await (await producer.send_many(topic, values))
         found = []
-        async with Consumer(topic, settings, auto_offset_reset="earliest") as consumer:
+        async with Consumer(settings, auto_offset_reset="earliest") as consumer:
+            await consumer.assign([(topic, 0)])
             async for event in consumer:
                 found.append(event.value)
                 if len(found) == len(values):
-                    return found
+                    break
+        return found
 
     return asyncio.run(scenario())
 
@@ -169,7 +171,7 @@ def test_a_wrong_setting_fails_at_once_with_its_cause(secured, caplog, change, c
 
 
 def test_a_client_without_a_login_is_told_that_it_needs_one(secured):
-    with pytest.raises(AuthenticationFailed, match="needs a login.*SCRAM-SHA-256"):
+    with pytest.raises(AuthenticationFailed, match=r"needs a login.*SCRAM-SHA-256"):
         round_trip(client(secured, security_protocol="SSL"), "t", [b"x"])
 
 
