@@ -50,6 +50,7 @@ ENTRY_POINTS = frozenset(
         "barnabas.__main__",
         "barnabas.admin",
         "barnabas.sync",
+        "barnabas.connect.testing",
         "barnabas.testing.pytest_plugin",
     }
 )

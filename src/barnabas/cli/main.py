@@ -35,6 +35,7 @@ _COMMANDS = {
         "Describe the cluster: brokers, quorum, features.",
     ),
     "streams": ("barnabas.cli.commands.streams", "Run, describe and reset stream applications."),
+    "connect": ("barnabas.cli.commands.connect", "Move data between Kafka and files or databases."),
     "bench": ("barnabas.cli.commands.bench", "Measure throughput and latency."),
     "doctor": ("barnabas.cli.commands.doctor", "Find what is wrong or risky, with the fix."),
     "health": ("barnabas.cli.commands.health", "Ask a node whether it is alive and ready."),
