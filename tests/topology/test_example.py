@@ -1,4 +1,4 @@
-"""The program of the README's kind, end to end through the test driver."""
+"""A small shop's topology, end to end through the test driver."""
 
 from datetime import timedelta
 

@@ -157,8 +157,9 @@ class TopologyTestDriver:
         """Process serialized records as one batch, then all that follows from them."""
         if self._closed:
             raise StreamsError("The driver is closed, or has failed on an earlier record.")
-        self._deliver(topic, list(records))
-        self._commit()
+        batch = list(records)
+        self._deliver(topic, batch)
+        self._commit(batched=len(batch) > 1)
 
     @property
     def wall_clock_ms(self) -> int:
@@ -198,14 +199,15 @@ class TopologyTestDriver:
             task.flush(self._now_ms)
         task.drop_caches()  # So that tests see values as they are after a restart.
 
-    def _commit(self) -> None:
+    def _commit(self, batched: bool = False) -> None:
         for task in self._tasks.values():
             self._flush(task)
         for _ in range(_MAX_ROUNDS):
             if not self._in_flight:
                 return
             topic, records = self._in_flight.popleft()
-            self._deliver(topic, records)
+            for batch in [records] if batched else ([record] for record in records):
+                self._deliver(topic, batch)
         raise StreamsError("The topology keeps feeding its own input.")
 
     @contextmanager

@@ -23,7 +23,8 @@ class TopologyError(StreamsError):
 class ErrorContext:
     """The source record during which an error was raised.
 
-    A punctuator and a cache flush have none: the topic is None, partition and offset are -1.
+    A punctuator has none: the topic is None, partition and offset are -1. For an update that a
+    cache held back, key and value are None.
     """
 
     task_id: str

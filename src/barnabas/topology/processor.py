@@ -74,7 +74,7 @@ class ProcessorContext(Generic[KOut, VOut]):
 
     @property
     def record_metadata(self) -> RecordMetadata | None:
-        """None in a punctuator, and for a record that a cache held back."""
+        """None in a punctuator."""
         task = self._task
         return (
             None if task.topic is None else RecordMetadata(task.topic, task.partition, task.row[0])

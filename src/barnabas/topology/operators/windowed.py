@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from barnabas.topology.engine.task import Wiring
+from barnabas.topology.engine.task import Clock, Wiring
 from barnabas.topology.graph import Operator, Step
 from barnabas.topology.operators.aggregates import Aggregation
 from barnabas.topology.operators.tables import Table
@@ -58,12 +58,12 @@ class _WindowState:
         size = 0 if isinstance(windows, SessionWindows) else windows.size_ms
         self.lag = size + closing_delay(windows)
         self.on_close = table.spec.indexed
-        self.earliest = FOREVER
+        self.earliest: Clock = self.task.shared.setdefault(name, Clock(FOREVER))
         """No window with an earlier time waits to be emitted."""
         self._wiring = wiring
         if self.on_close:
             self._emitted = self.task.clock(f"{name}:emitted")
-            self.earliest = self._emitted.time + 1
+            self.earliest.time = self._emitted.time + 1
         else:
             table.listen(wiring).listener_key = self.store.windowed
 
@@ -79,11 +79,11 @@ class _WindowState:
         if bound < self.earliest:
             return
         store.cache.flush()
-        start, self.earliest = self._emitted.time + 1, FOREVER
+        start, self.earliest.time = self._emitted.time + 1, FOREVER
         self._emitted.time = bound
         for stored, time in store.indexed(start, 32):
             if time > bound:
-                self.earliest = time
+                self.earliest.time = time
                 return
             if (entry := store.cache.peek(stored)) is not None:
                 key = store.windowed(stored, store.keys.decode(store.user_key(stored)))
@@ -92,7 +92,7 @@ class _WindowState:
     def write(self, key: Any, raw_key: bytes, suffix: bytes, value: Any, time: int) -> None:
         """Set a window's value."""
         if self.on_close:
-            self.earliest = min(self.earliest, INT64.unpack_from(suffix)[0])
+            self.earliest.time = min(self.earliest.time, INT64.unpack_from(suffix)[0])
         self.store.write(raw_key, suffix, value, time, key)
 
     def late(self, key: Any, value: Any, time: int) -> None:
@@ -137,7 +137,7 @@ def _time_step(state: _WindowState, windows: TimeWindows | UnlimitedWindows) -> 
                 continue
             layout.time = max(layout.time, start)
             if on_close:
-                state.earliest = min(state.earliest, start)
+                state.earliest.time = min(state.earliest.time, start)
             put(stored, first(key, value), time, key)
         if missed:
             state.late(key, value, time)

@@ -17,7 +17,8 @@ from barnabas.topology.serdes import INT64, Codec
 from barnabas.topology.state.layouts import Changes, KeyLayout
 
 Entry: TypeAlias = tuple[Any, ...]
-"""The value and its timestamp; while dirty also the headers and the key as an object."""
+"""The value and its timestamp; while dirty also the key as an object, and the headers, topic and
+offset of the record that set it."""
 
 Change: TypeAlias = tuple[Any, Any, bool]
 """A table's update: the new value, the old one, and whether the new one is the latest version."""
@@ -34,6 +35,8 @@ _OBJECT_BYTES_PER_BYTE: Final = 6
 class CurrentRecord(Protocol):
     """What a store needs to know of the record in process."""
 
+    topic: str | None
+    row: Any
     headers: Headers
     timestamp: int
 
@@ -97,12 +100,12 @@ class Cache:
         if not self._caching:
             self._write_through(key, value, timestamp, key_object)
             return
-        dirty = self._dirty
+        dirty, current = self._dirty, self._current
         if dirty.pop(key, None) is None:
             self._clean.pop(key, None)
             if self._dirty_order is not None:
                 self._dirty_order.add(key)
-        dirty[key] = (value, timestamp, self._current.headers, key_object)
+        dirty[key] = (value, timestamp, key_object, current.headers, current.topic, current.row[0])
 
     def scan(
         self, start: bytes, stop: bytes | None, reverse: bool = False
@@ -135,9 +138,9 @@ class Cache:
         """Write, log and forward the dirty entries, oldest update first."""
         changes: Changes = {}
         dirty, clean, current = self._dirty, self._clean, self._current
-        headers = current.headers
+        saved = current.topic, current.row, current.headers
         for key in list(dirty):
-            value, timestamp, current.headers, key_object = dirty.pop(key)
+            value, timestamp, key_object, headers, topic, offset = dirty.pop(key)
             if self._dirty_order is not None:
                 self._dirty_order.remove(key)
             clean[key] = (value, timestamp)
@@ -149,9 +152,11 @@ class Cache:
             if self.listener is not None:
                 self.layout.write(changes)
                 changes = {}
+                current.topic, current.headers = topic, headers
+                current.row = (offset, None, None, timestamp, headers, None, None, timestamp)
                 # Downstream gets its own object: an aggregator may go on changing this one.
                 self._notify(key, key_object, self.values.load(data), old, timestamp)
-        current.headers = headers
+        current.topic, current.row, current.headers = saved
         if changes:
             self.layout.write(changes)
 

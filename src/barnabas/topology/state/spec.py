@@ -31,6 +31,8 @@ StoreKind: TypeAlias = Literal["key_value", "window", "session", "versioned", "b
 
 @dataclass(slots=True)
 class _NoRecord:
+    topic: str | None = None
+    row: Any = None
     headers: Headers = ()
     timestamp: int = -1
 
