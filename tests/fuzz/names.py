@@ -10,6 +10,7 @@ MODULES: Final = {
     "batch": "tests.fuzz.targets",
     "records": "tests.fuzz.targets",
     "recovery": "tests.fuzz.targets",
+    "follower": "tests.fuzz.targets",
     "framing": "tests.fuzz.serving",
     "short ways": "tests.fuzz.serving",
     "between nodes": "tests.fuzz.controller",

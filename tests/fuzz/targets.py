@@ -9,9 +9,11 @@ from typing import NamedTuple
 
 from barnabas.config.log_config import LogConfig
 from barnabas.log.errors import LogDamaged
-from barnabas.records.batch import HEADER_SIZE, LOG_OVERHEAD, read_header, write_crc
+from barnabas.log.follower import Overlap, append_fetched
+from barnabas.records.batch import HEADER_SIZE, LOG_OVERHEAD, assign, read_header, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec
+from barnabas.records.control import EndMarker, build_marker
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.record import read_records
 from barnabas.records.validate import ProduceRules, check_produce, walk
@@ -186,7 +188,41 @@ def recovery_seeds() -> Iterator[bytes]:
     yield bytes([0, 0, 0, 30]) + bytes(30) + some + b"\xff" * 50
 
 
+def follower(data: bytes) -> None:
+    """Anything that a leader may send, behind good checksums: what is stored survives a crash."""
+    records, at = bytearray(data), 0
+    while at + HEADER_SIZE <= len(records):
+        size = read_header(records, at).size
+        if not HEADER_SIZE <= size <= len(records) - at:
+            break
+        write_crc(records, at, size)
+        at += size
+    disk = SimDisk()
+    world = World(disk, LogConfig(segment_bytes=400, index_interval_bytes=64))
+    log = world.open()
+    log.follower = True
+    with contextlib.suppress(CorruptRecord, Overlap):
+        append_fetched(log, records, 5)
+    world.settle()
+    stored = read_all(log)
+    assert stored == records[: len(stored)]
+    disk.kill()
+    again = World(disk, world.config).open(create=False)
+    assert (again.end_offset, read_all(again)) == (log.end_offset, stored)
+
+
+def follower_seeds() -> Iterator[bytes]:
+    """Batches with gaps between them, and a transaction with its marker."""
+    rows = [(b"k", b"v" * 40, NOW_MS, ())]
+    yield b"".join(bytes(build_batch(rows, base_offset=3 * at, leader_epoch=at)) for at in range(6))
+    marker = build_marker(7, 0, EndMarker(False, 0), NOW_MS)
+    assign(marker, 0, 1, 0)
+    producer = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0, "transactional": True}
+    yield bytes(build_batch(rows, leader_epoch=0, **producer) + marker)
+
+
 TARGETS = {
+    "follower": Target(follower, follower_seeds),
     "frame": Target(frame, frame_seeds),
     "request": Target(request, request_seeds),
     "batch": Target(batch, batch_seeds),

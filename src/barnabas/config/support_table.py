@@ -32,6 +32,7 @@ WORKS: Final = frozenset(
         "default.replication.factor",
         "delete.topic.enable",
         "fetch.max.bytes",
+        "follower.replication.throttled.rate",
         "group.consumer.assignment.interval.ms",
         "group.consumer.assignors",
         "group.consumer.heartbeat.interval.ms",
@@ -53,6 +54,7 @@ WORKS: Final = frozenset(
         "inter.broker.listener.name",
         "internal.metadata.log.segment.bytes",
         "leader.imbalance.check.interval.seconds",
+        "leader.replication.throttled.rate",
         "listener.security.protocol.map",
         "listeners",
         "log.cleaner.backoff.ms",
@@ -105,9 +107,11 @@ WORKS: Final = frozenset(
         "metadata.log.segment.ms",
         "metadata.max.retention.bytes",
         "metadata.max.retention.ms",
+        "min.insync.replicas",
         "node.id",
         "num.partitions",
         "offset.metadata.max.bytes",
+        "offsets.commit.timeout.ms",
         "offsets.retention.check.interval.ms",
         "offsets.retention.minutes",
         "offsets.topic.compression.codec",
@@ -120,7 +124,18 @@ WORKS: Final = frozenset(
         "queued.max.request.bytes",
         "quota.window.num",
         "quota.window.size.seconds",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        "replica.fetch.backoff.ms",
+        "replica.fetch.max.bytes",
+        "replica.fetch.min.bytes",
+        "replica.fetch.response.max.bytes",
+        "replica.fetch.wait.max.ms",
         "replica.high.watermark.checkpoint.interval.ms",
+        "replica.lag.time.max.ms",
+        "replica.selector.class",
+        "replica.socket.timeout.ms",
+        "replication.quota.window.num",
+        "replication.quota.window.size.seconds",
         "socket.listen.backlog.size",
         "socket.request.max.bytes",
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
@@ -139,7 +154,6 @@ WORKS: Final = frozenset(
 """Honoured in full."""
 
 _ONE_LOOP = "a node is one event loop; there is no pool or queue of this kind to size."
-_MOVES = "moves between log directories are not built yet."
 _ALONE = "it matters only with more than one node."
 _BETWEEN_NODES = "between nodes, connecting may take 10 s and a request 30 s."
 _GROUPS = "groups of this kind are not built yet."
@@ -168,16 +182,11 @@ _QUIET: Final = (
     ("group.coordinator.background.threads", _ONE_LOOP),
     ("group.coordinator.threads", _ONE_LOOP),
     ("group.", _GROUPS),
-    ("offsets.commit.timeout.ms", "a node that is its own quorum has nobody to wait for."),
     ("offsets.load.buffer.size", "offsets are read in pieces of 256 KiB."),
     ("share.", _GROUPS),
     ("transaction.state.log.load.buffer.size", "transactions are read in pieces of 256 KiB."),
     ("transaction.two.phase.commit.enable", "the request that asks for it (KIP-939) is unstable."),
-    ("replication.quota.window.", _ALONE),
-    ("alter.log.dirs.replication.quota.window.", _MOVES),
-    ("leader.replication.throttled.rate", _ALONE),
-    ("follower.replication.throttled.rate", _ALONE),
-    ("replica.alter.log.dirs.io.max.bytes.per.second", _MOVES),
+    ("alter.log.dirs.replication.quota.window.", "a move is paced chunk by chunk."),
     ("metadata.max.idle.interval.ms", "a quorum of one needs no record to show that it lives."),
     ("ssl.", _SECURITY),
     ("sasl.", _SECURITY),
@@ -197,7 +206,7 @@ _QUIET: Final = (
     ("fetch.purgatory.", _ONE_LOOP),
     ("producer.purgatory.", _ONE_LOOP),
     ("delete.records.purgatory.", _ONE_LOOP),
-    ("replica.", _ALONE),
+    ("replica.socket.receive.buffer.bytes", _KERNEL),
     (
         "controller.quorum.append.linger.ms",
         "what comes while the metadata log is synced shares the next sync.",
@@ -205,7 +214,6 @@ _QUIET: Final = (
     ("controller.quorum.", _ALONE),
     ("controller.socket.timeout.ms", _BETWEEN_NODES),
     ("controller.performance.", _INTERNAL),
-    ("min.insync.replicas", _ONE_REPLICA),
     ("initial.broker.registration.timeout.ms", "a node waits for its controllers, and says so."),
     ("request.timeout.ms", _BETWEEN_NODES),
     (
@@ -252,11 +260,8 @@ _TOPIC_ALONE = "of use only with more than one node."
 _TOPIC_TIERED = "tiered storage is not built yet."
 
 TOPIC: Final[Mapping[str, tuple[str, str]]] = {
-    "follower.replication.throttled.replicas": ("no effect", _TOPIC_ALONE),
-    "leader.replication.throttled.replicas": ("no effect", _TOPIC_ALONE),
     "local.retention.bytes": ("no effect", _TOPIC_TIERED),
     "local.retention.ms": ("no effect", _TOPIC_TIERED),
-    "min.insync.replicas": ("no effect", _ONE_REPLICA),
     "preallocate": ("no effect", "segments are not preallocated."),
     "remote.log.copy.disable": ("no effect", _TOPIC_TIERED),
     "remote.log.delete.on.disable": ("no effect", _TOPIC_TIERED),

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import argparse
 import random
+import signal
+import sys
 import time
 from pathlib import Path
 
@@ -138,6 +140,7 @@ def main():
     parser.add_argument("--faults", nargs="+", default=["kill", "freeze"], choices=FAULTS)
     parser.add_argument("--seed", type=int, default=0)
     given = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the nodes are ended, too
     run(given.directory, given.nodes, given.clients, given.faults, given.seed)
 
 

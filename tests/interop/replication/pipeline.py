@@ -35,6 +35,8 @@ SOURCE, SINK, GROUP = "source", "sink", "loops"
 PARTITIONS = 6
 SESSION_MS = 6_000
 PATIENCE_SECONDS = 180.0
+HANG_SECONDS = 25.0
+"""Longer than any time-out that the loop gives a call."""
 READER = {
     "group.id": "unused",
     "isolation.level": "read_committed",
@@ -59,6 +61,7 @@ class Pipeline:
         self._lock = threading.Lock()
         self._numbers = itertools.count(1)
         self._outputs = 0
+        self._last = {}
         self._over = threading.Event()
         self._reader = threading.Thread(target=self._follow_sink, daemon=True)
 
@@ -83,6 +86,7 @@ class Pipeline:
     def note(self, event):
         with self._lock:
             self.events.append(event)
+            self._last[event.client] = event
 
     def _load(self, client):
         arguments = [self.node.address, f"load-{client}", SOURCE, str(PARTITIONS)]
@@ -98,6 +102,9 @@ class Pipeline:
         for load in self._loads:
             assert not load.process.poll(), load.said()
         for client, loop in self._loops.items():
+            if loop is not None and client == "confluent" and self._hangs(loop):
+                print(f"  {loop.name} hangs in a transaction, and is killed", flush=True)
+                loop.kill()
             if loop is not None and loop.process.poll() is None:
                 continue
             if loop is not None:
@@ -117,6 +124,12 @@ class Pipeline:
                 "protocol": "classic",
             }
             self._loops[client] = Member(self, name, NAMED[client].loop(self.node, settings))
+
+    def _hangs(self, loop):
+        """librdkafka 2.16 may wait for ever in send_offsets_to_transaction, with no request
+        outstanding, after the group's coordinator has moved."""
+        last = self._last.get(loop.name)
+        return isinstance(last, Produced | Acked) and now() - last.at > HANG_SECONDS * 1e6
 
     def _bury(self, loop):
         """It may have been put out of its group long before it noticed."""

@@ -154,7 +154,10 @@ class OtherBroker:
             -1,
             -1,
             [creation.CreatableReplicaAssignment(n, replicas) for n in range(partitions)],
-            [creation.CreatableTopicConfig(k.replace("_", "."), str(v)) for k, v in configs.items()],
+            [
+                creation.CreatableTopicConfig(k.replace("_", "."), str(v))
+                for k, v in configs.items()
+            ],
         )
         answer = await self.s.ask(creation.CreateTopicsRequest([topic], 5000), CreateTopicsResponse)
         assert not answer.topics[0].error_code, answer.topics[0].error_message
@@ -169,7 +172,9 @@ class OtherBroker:
 
     async def ask(self, offsets, *, broker_epoch=None, log_start=0, **options):
         """A Fetch of topic t; `offsets` by partition."""
-        wanted = [FetchPartition(n, -1, offset, -1, log_start, BIG) for n, offset in offsets.items()]
+        wanted = [
+            FetchPartition(n, -1, offset, -1, log_start, BIG) for n, offset in offsets.items()
+        ]
         request = FetchRequest(
             replica_state=ReplicaState(ID, self.epoch if broker_epoch is None else broker_epoch),
             topics=[FetchTopic("t", self.s.ids["t"], wanted)] if wanted else [],

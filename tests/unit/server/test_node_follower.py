@@ -89,10 +89,12 @@ def test_a_follower_out_of_range_goes_to_the_leaders_end_or_start(latest, earlie
         await other.create([2, 1])
         other.send(await other.next(), other.batch(0, b"a") + other.batch(1, b"b"))
         other.send(await other.next(), error_code=ErrorCode.OFFSET_OUT_OF_RANGE)
-        while (asked := await other.next()).message.NAME == "ListOffsets":
+        while (asked := await other.next()).message.NAME == "ListOffsetsRequest":
             offset = {-1: latest, -2: earliest}[asked.message.topics[0].partitions[0].timestamp]
             found = listed.ListOffsetsPartitionResponse(0, offset=offset)
-            asked.answer(listed.ListOffsetsResponse(0, [listed.ListOffsetsTopicResponse("t", [found])]))
+            asked.answer(
+                listed.ListOffsetsResponse(0, [listed.ListOffsetsTopicResponse("t", [found])])
+            )
         assert asked.offsets == {0: goes_on_at}
         assert s.hosted("t").log.end_offset == goes_on_at
 

@@ -16,6 +16,12 @@ from barnabas.wire.messages.delete_records_request import (
 from barnabas.wire.messages.delete_records_response import DeleteRecordsResponse
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
+from barnabas.wire.messages.offset_commit_request import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from barnabas.wire.messages.offset_commit_response import OffsetCommitResponse
 from tests.unit.server.calm import records
 from tests.unit.server.other_broker import BROKER, TOPIC, beside, configure
 
@@ -181,14 +187,15 @@ def test_the_leader_throttles_only_listed_replicas_outside_the_isr():
         await other.heartbeat(want_fence=True)
         await s.sleep(1_000)
         assert not (await other.fetch(0)).records
-        await s.sleep(3_500)  # two windows of two seconds have passed
+        await s.sleep(4_100)  # two windows of two seconds have passed
         assert (await other.fetch(0)).records
         assert not (await other.fetch(0)).records
         await configure(s, TOPIC, "t", {"leader.replication.throttled.replicas": "0:2"})
         assert (await other.fetch(0)).records
 
     beside(
-        scenario, {"replication.quota.window.num": "2", "replication.quota.window.size.seconds": "2"}
+        scenario,
+        {"replication.quota.window.num": "2", "replication.quota.window.size.seconds": "2"},
     )
 
 
@@ -206,6 +213,20 @@ def test_a_consumer_is_sent_to_an_in_sync_follower_in_its_rack(settings, sent_to
         assert (await s.fetch("t", rack_id="far")).preferred_read_replica == -1
 
     beside(scenario, settings)
+
+
+@pytest.mark.effect_of("offsets.commit.timeout.ms")
+def test_a_commit_that_is_not_replicated_in_time_is_refused():
+    async def scenario(s, other):
+        await other.create([1, 2])
+        await other.create([1, 2], name="__consumer_offsets")
+        topics = [OffsetCommitRequestTopic("t", partitions=[OffsetCommitRequestPartition(0, 1)])]
+        began = s.now
+        answer = await s.ask(OffsetCommitRequest("g", topics=topics), OffsetCommitResponse, 7)
+        assert answer.topics[0].partitions[0].error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert 12_000 <= s.now - began < 15_000
+
+    beside(scenario, {"offsets.commit.timeout.ms": "12000"})
 
 
 def test_delete_records_waits_for_live_followers():

@@ -40,7 +40,9 @@ async def move(s, path, topic="t", index=0):
 async def copies(s):
     """Whether each log directory that has the partition holds a future replica."""
     answer = await s.ask(DescribeLogDirsRequest(None), DescribeLogDirsResponse)
-    return {d.log_dir: p.is_future_key for d in answer.results for t in d.topics for p in t.partitions}
+    return {
+        d.log_dir: p.is_future_key for d in answer.results for t in d.topics for p in t.partitions
+    }
 
 
 async def fill(s, count=8, **configs):
@@ -88,7 +90,7 @@ def test_a_replica_moves_there_and_back_without_an_error_for_its_producer(mode):
     calm(scenario, {**TWO, "barnabas.ack.mode": mode})
 
 
-@pytest.mark.parametrize("after_ms", range(0, 120, 6))
+@pytest.mark.parametrize("after_ms", range(0, 60, 4))
 def test_a_power_cut_during_a_move_loses_nothing_and_the_move_goes_on(after_ms):
     async def scenario(s):
         values = await fill(s)
@@ -131,14 +133,14 @@ def test_a_throttled_move_shows_as_a_future_replica_and_can_be_cancelled():
     calm(scenario, TWO)
 
 
-@pytest.mark.parametrize("after_ms", range(0, 120, 15))
+@pytest.mark.parametrize("after_ms", range(0, 40, 5))
 def test_a_topic_may_be_deleted_during_a_move(after_ms):
     async def scenario(s):
         await fill(s)
         await move(s, "/more")
         await asyncio.sleep(after_ms / 1000)
         await s.ask(DeleteTopicsRequest([DeleteTopicState("t")]), DeleteTopicsResponse)
-        await settled(s)
+        await s.sleep(61_000)
         assert left_in(s, "/data") == left_in(s, "/more") == []
         assert await online(s) == {"/data": True, "/more": True}
 

@@ -49,10 +49,9 @@ class Replication:
         self.follower_throttle = Throttle(*window)
         self.isr = IsrManager(broker)
         self.moves = DirectoryMoves(broker, manager, manager.logs)
-        #: By leader and fetcher number.
-        self.fetchers: dict[tuple[int, int], ReplicaFetcher] = {}
-        self._fetchers_per_leader = max(1, config.get_int("num.replica.fetchers"))
-        self._followed: dict[HostedPartition, tuple[tuple[int, int], Followed]] = {}
+        #: By leader.
+        self.fetchers: dict[int, ReplicaFetcher] = {}
+        self._followed: dict[HostedPartition, tuple[int, Followed]] = {}
         self._peers: dict[tuple[int, str], Peer] = {}
         self._brief_until_ms: dict[int, int] = {}
         self._low_watermarks: asyncio.Event | None = None
@@ -148,9 +147,8 @@ class Replication:
     def _disconnect(self, broker_id: int) -> None:
         for key in [key for key in self._peers if key[0] == broker_id]:
             self._peers.pop(key).close()
-        for fetcher in self.fetchers.values():
-            if fetcher.leader_id == broker_id:
-                fetcher.disconnect()
+        if broker_id in self.fetchers:
+            self.fetchers[broker_id].disconnect()
 
     # -- roles -----------------------------------------------------------------------------------
 
@@ -175,19 +173,19 @@ class Replication:
         from barnabas.server.replicas.fetcher import ReplicaFetcher
 
         leader_id = hosted.replica.leader_id
-        key = (leader_id, (hosted.topic_id[-1] + hosted.index) % self._fetchers_per_leader)
-        fetcher = self.fetchers.get(key)
+        fetcher = self.fetchers.get(leader_id)
         if fetcher is None:
-            fetcher = self.fetchers[key] = ReplicaFetcher(self._broker, self._manager, leader_id)
+            fetcher = ReplicaFetcher(self._broker, self._manager, leader_id)
+            self.fetchers[leader_id] = fetcher
             self._broker.spawn(fetcher.run())
-        self._followed[hosted] = (key, fetcher.add(hosted))
+        self._followed[hosted] = (leader_id, fetcher.add(hosted))
 
     def _unfollow(self, hosted: HostedPartition) -> None:
-        key, followed = self._followed.pop(hosted)
-        fetcher = self.fetchers[key]
+        leader_id, followed = self._followed.pop(hosted)
+        fetcher = self.fetchers[leader_id]
         fetcher.remove(followed)
         if not fetcher.partitions:
-            self.fetchers.pop(key).close()
+            self.fetchers.pop(leader_id).close()
 
     # -- as the leader ---------------------------------------------------------------------------
 
@@ -208,10 +206,8 @@ class Replication:
     def max_wait_ms(self, follower_id: int, asked_ms: int) -> int:
         """How long a follower's Fetch may be parked."""
         until_ms = self._brief_until_ms.get(follower_id)
-        if until_ms is None:
+        if until_ms is None or until_ms <= self._broker.clock.monotonic_ms():
             return asked_ms
-        if until_ms <= self._broker.clock.monotonic_ms():
-            del self._brief_until_ms[follower_id]
         return min(asked_ms, BRIEF_WAIT_MS)
 
     def _check_later(self) -> None:

@@ -43,8 +43,8 @@ def _fetchers(broker: Broker) -> Iterator[str]:
     name = "kafka_server_fetcherlagmetrics_consumerlag"
     if fetchers:
         yield head(name, "gauge", "Offsets that a follower is behind; only for those that are.")
-    for (leader_id, number), fetcher in fetchers:
-        client = text(f"ReplicaFetcherThread-{number}-{leader_id}")
+    for leader_id, fetcher in fetchers:
+        client = text(f"ReplicaFetcherThread-0-{leader_id}")
         for followed in list(fetcher.partitions.values()):
             hosted = followed.hosted
             lag = hosted.replica.leader_high_watermark - hosted.log.end_offset
