@@ -56,7 +56,7 @@ def quorum_of(bootstrap: str) -> dict[int, str]:
 
 def partitions_of(bootstrap: str, topic: str) -> list[tuple[int, list[int], list[int]]]:
     """Leader, replicas and sorted ISR of each partition; none while the topic is not known."""
-    with Admin(bootstrap) as admin:
+    with Admin(bootstrap_servers=bootstrap) as admin:
         if topic not in admin.list_topics(list_internal=True):
             return []
         described = admin.describe_topics([topic])[topic]

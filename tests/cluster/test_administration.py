@@ -20,7 +20,7 @@ def test_every_broker_forwards_and_then_knows_what_it_has_forwarded(kafka_cluste
         node = kafka_cluster.node(node_id)
         barnabas("topics", "create", name, "-b", node.bootstrap_servers)
         own = ConfigResource(ResourceType.BROKER, str(node_id))
-        with Admin(node.bootstrap_servers) as admin:
+        with Admin(bootstrap_servers=node.bootstrap_servers) as admin:
             admin.incremental_alter_configs(
                 {own: [ConfigChange("log.retention.ms", AlterOp.SET, f"100000{node_id}")]}
             )
@@ -72,7 +72,7 @@ def test_rebalance_fills_a_new_broker_and_drains_an_old_one(kafka_cluster: Clust
         barnabas(*rebalance, "--execute", "--throttle", 10_000_000, "--max-moves", 2)
         assert held() == [3, 3, 3, 3]
         assert sorted(cluster.leader("t", n) for n in range(4)) == [1, 2, 3, 4]
-        with Admin(cluster.bootstrap_servers) as admin:
+        with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
             topic = ConfigResource(ResourceType.TOPIC, "t")
             name = "follower.replication.throttled.replicas"
             eventually(lambda: not admin.describe_configs([topic])[topic][name].value)
@@ -91,7 +91,7 @@ def test_a_move_to_a_dead_broker_is_shown_and_cancelled(kafka_cluster: Cluster) 
     home = cluster.leader("t")
     dead = min(set(cluster.running) - {home, cluster.controller})
     cluster.stop(dead)
-    with Admin(cluster.bootstrap_servers) as admin:
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.alter_partition_reassignments({("t", 0): [dead]})
     cluster._everywhere(lambda image: dead in image.topics.partition("t", 0).replicas, "the move")
 

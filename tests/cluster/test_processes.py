@@ -96,7 +96,7 @@ def test_the_data_of_a_single_node_grows_into_three_voters(tmp_path: Path) -> No
         one.configure({"controller.quorum.bootstrap.servers": one.controller_address})
         one.start()
         barnabas("cluster", "features", "upgrade", "kraft.version=1", *at)
-        with Admin(one.address) as admin:
+        with Admin(bootstrap_servers=one.address) as admin:
             cluster_id = admin.describe_cluster().cluster_id
         for member in members:
             member.configure({"controller.quorum.bootstrap.servers": servers})
@@ -114,7 +114,7 @@ def test_the_data_of_a_single_node_grows_into_three_voters(tmp_path: Path) -> No
         eventually(lambda: all(p[2] == [2, 3] for p in partitions_of(survivor, "orders")))
         read = barnabas("consume", "orders", "--from", "beginning", "--max", 100, *at)
         assert sorted(map(int, read.stdout.split())) == list(range(100))
-        with Admin(survivor) as admin:
+        with Admin(bootstrap_servers=survivor) as admin:
             offsets = admin.list_consumer_group_offsets(["readers"])["readers"]
         assert sum(each.offset for each in offsets.values()) == 100
     finally:

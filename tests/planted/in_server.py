@@ -239,7 +239,7 @@ BUGS = (
     Bug(
         "parts without a sum",
         "A request that is decided in parts may write any number of records.",
-        "server/controller/chunked_changes.py",
+        "server/scheduling/chunking.py",
         "total += more if",
         "total = more if",
         (

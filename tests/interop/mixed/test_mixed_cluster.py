@@ -71,7 +71,7 @@ def move_leaders(bootstrap: str, topic: str, replicas: list[int]) -> None:
     def states() -> list[tuple[int, list[int], list[int]]]:
         return partitions_of(bootstrap, topic)
 
-    with Admin(bootstrap) as admin:
+    with Admin(bootstrap_servers=bootstrap) as admin:
         admin.alter_partition_reassignments(dict.fromkeys(keys, replicas))
         eventually(lambda: all(s[1:] == (replicas, sorted(replicas)) for s in states()), "the ISR")
         admin.elect_leaders(ElectionType.PREFERRED)
@@ -80,7 +80,7 @@ def move_leaders(bootstrap: str, topic: str, replicas: list[int]) -> None:
 
 def transact_and_consume(bootstrap: str, topic: str) -> None:
     """Transactions and a group, with ids that fall on every coordinator and markers that cross."""
-    with Admin(bootstrap) as admin:
+    with Admin(bootstrap_servers=bootstrap) as admin:
         admin.create_topics([NewTopic(topic, 3, 3)])
     common = {"bootstrap.servers": bootstrap, "log_level": 2}
     for name in "abc":

@@ -10,7 +10,7 @@ import pytest
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION, Decision
 from barnabas.replication.metadata_log import MetadataLog
 from barnabas.server.controller import auto_creation
-from barnabas.server.controller.chunked_changes import PART_RECORDS, parts_of
+from barnabas.server.scheduling.chunking import PART_RECORDS, chunks
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.alter_client_quotas_request import (
     AlterClientQuotasRequest,
@@ -52,10 +52,10 @@ TOPIC = 2
 
 def test_parts_hold_so_many_records_and_all_items_in_their_order() -> None:
     items = [1, PART_RECORDS, 3, PART_RECORDS * 9, 0, 5] + [1] * PART_RECORDS
-    parts = list(parts_of(items, lambda item: item))
+    parts = list(chunks(items, lambda item: item))
     assert [item for part in parts for item in part] == items
     assert all(sum(part) <= PART_RECORDS or len(part) <= 2 for part in parts)
-    assert list(parts_of([], lambda _: 1)) == [[]]
+    assert list(chunks([], lambda _: 1)) == [[]]
 
 
 @pytest.fixture

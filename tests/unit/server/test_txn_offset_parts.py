@@ -10,7 +10,7 @@ from barnabas.groups.shard import GroupShard
 from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.markers import Marker, _append
 from barnabas.server.scheduling import scheduler
-from barnabas.server.scheduling.chunked_partitions import AT_ONCE
+from barnabas.server.scheduling.chunking import AT_ONCE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from barnabas.wire.messages.offset_fetch_response import OffsetFetchResponse

@@ -11,8 +11,8 @@ from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from barnabas.security.operations import Operation
-from barnabas.server.controller.chunked_changes import decide_in_parts
 from barnabas.server.controller.forwarding import forward
+from barnabas.server.scheduling.chunking import decide_in_parts
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from barnabas.metadata.controller.decision import Charge, Deciding, check_new_pa
 from barnabas.metadata.controller.topics import create_topics_in_steps, partitions_asked
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps
-from barnabas.server.controller.chunked_changes import decide_in_parts, refuse_in_parts
+from barnabas.server.scheduling.chunking import decide_in_parts, refuse_in_parts
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import (

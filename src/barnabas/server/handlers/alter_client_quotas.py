@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.client_quotas import alter_client_quotas, entity_of, refuse
 from barnabas.security.operations import Operation
-from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.chunking import decide_in_parts
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_client_quotas_request import AlterClientQuotasRequest, EntryData
 from barnabas.wire.messages.alter_client_quotas_response import AlterClientQuotasResponse

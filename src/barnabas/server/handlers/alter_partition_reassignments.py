@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
 from barnabas.metadata.controller.reassignments import alter_reassignments
 from barnabas.security.operations import Operation
-from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
+from barnabas.server.scheduling.chunking import is_large, merged, partition_chunks
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -46,7 +46,7 @@ async def handle(
         return await _alter(broker, message)
     answers = [
         await _alter(broker, part)
-        async for part in broker.slices.each(parts_of(message), at_once=1)
+        async for part in broker.slices.each(partition_chunks(message), at_once=1)
     ]
     failed = next((answer for answer in answers if answer.error_code), None)
     answer = failed or answers[0]

@@ -14,7 +14,7 @@ from barnabas.metadata.controller.partitions import create_partitions_in_steps
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps
 from barnabas.security.operations import Operation
-from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.chunking import decide_in_parts
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,

@@ -13,7 +13,7 @@ from barnabas.metadata.controller.decision import Charge, Decision
 from barnabas.metadata.controller.topic_deletion import delete_topics
 from barnabas.metadata.image import MetadataImage
 from barnabas.security.operations import Operation
-from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.chunking import decide_in_parts
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState

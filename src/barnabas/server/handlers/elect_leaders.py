@@ -15,7 +15,7 @@ from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.controller.elections import elect_leaders, elect_leaders_in_steps
 from barnabas.metadata.image import MetadataImage
 from barnabas.security.operations import Operation
-from barnabas.server.controller.chunked_changes import decide_in_parts
+from barnabas.server.scheduling.chunking import decide_in_parts
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.elect_leaders_request import ElectLeadersRequest, TopicPartitions
 from barnabas.wire.messages.elect_leaders_response import (

@@ -19,7 +19,7 @@ from barnabas.groups.offsets.commit import refuse_commit
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.coordinators.groups import context_of
 from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
-from barnabas.server.scheduling.chunked_partitions import commit_in_parts, is_large, merged
+from barnabas.server.scheduling.chunking import commit_in_parts, is_large, merged
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequest
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequestPartition as Partition

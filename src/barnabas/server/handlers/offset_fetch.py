@@ -16,7 +16,7 @@ from barnabas.coordinator.effects import Effects, Now, Ticket
 from barnabas.groups.offsets.fetch import refuse_fetch
 from barnabas.groups.shard import GroupShard
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.scheduling.chunked_partitions import is_large, merged, parts_of
+from barnabas.server.scheduling.chunking import is_large, merged, partition_chunks
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequest,
@@ -151,7 +151,7 @@ async def _ask_in_parts(
 ) -> OffsetFetchResponseGroup:
     """Many offsets are no reason for others to wait."""
     topics: list[OffsetFetchResponseTopics] = []
-    async for part in broker.slices.each(parts_of(group, PARTITIONS), at_once=1):
+    async for part in broker.slices.each(partition_chunks(group, PARTITIONS), at_once=1):
         answer = await _ask(broker, part, told, require_stable=require_stable)
         if answer.error_code:
             return answer

@@ -1,0 +1,259 @@
+"""Large requests are carried out in chunks, so that none holds the event loop for long.
+
+Apache Kafka decides on a whole request at once and writes it as one batch. With both, each topic,
+resource or partition succeeds or fails by itself. The difference is that a crash may leave the first
+chunks of a large request done, and the request unanswered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from copy import copy
+from functools import partial
+from itertools import chain, groupby
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from barnabas.metadata.controller.decision import (
+    MAX_RECORDS_PER_USER_OPERATION,
+    Deciding,
+    check_record_total,
+)
+from barnabas.metadata.image import MetadataImage
+from barnabas.metadata.steps import Steps, paced
+from barnabas.server.coordinators.response_handles import FutureHandle
+from barnabas.server.scheduling.time_slicing import pieces
+from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages.alter_partition_reassignments_request import (
+    AlterPartitionReassignmentsRequest,
+)
+from barnabas.wire.messages.alter_partition_reassignments_response import ReassignableTopicResponse
+from barnabas.wire.messages.offset_commit_request import OffsetCommitRequest
+from barnabas.wire.messages.offset_commit_response import OffsetCommitResponseTopic
+from barnabas.wire.messages.offset_fetch_request import OffsetFetchRequestGroup
+from barnabas.wire.messages.offset_fetch_response import OffsetFetchResponseTopics
+from barnabas.wire.messages.txn_offset_commit_request import TxnOffsetCommitRequest
+from barnabas.wire.messages.txn_offset_commit_response import TxnOffsetCommitResponseTopic
+
+if TYPE_CHECKING:
+    from barnabas.coordinator.effects import Effects, Now
+    from barnabas.groups.shard import GroupShard
+    from barnabas.server.broker import Broker
+
+#: Records of one part, about: deciding, appending and publishing one takes 20 to 100 microseconds.
+PART_RECORDS: Final = 64
+
+#: How often a name has to be there for the controller to see that it is there more than once.
+ENOUGH: Final = 2
+
+Item = TypeVar("Item")
+Answer = TypeVar("Answer")
+
+#: Offsets that are decided, written and replayed at one go: about a millisecond. (16 cost a third more.)
+AT_ONCE: Final = 32
+
+M = TypeVar("M", OffsetCommitRequest, TxnOffsetCommitRequest)
+P = TypeVar(
+    "P",
+    OffsetCommitRequest,
+    TxnOffsetCommitRequest,
+    OffsetFetchRequestGroup,
+    AlterPartitionReassignmentsRequest,
+)
+T = TypeVar(
+    "T",
+    OffsetCommitResponseTopic,
+    TxnOffsetCommitResponseTopic,
+    OffsetFetchResponseTopics,
+    ReassignableTopicResponse,
+)
+
+
+def chunks(
+    items: Iterable[Item], weigh: Callable[[Item], int], limit: int = PART_RECORDS
+) -> Iterator[list[Item]]:
+    """The items in their order, in chunks that weigh at most `limit` or hold one item; at least one."""
+    chunk: list[Item] = []
+    weight = 0
+    for item in items:
+        more = weigh(item)
+        if weight and weight + more > limit:
+            yield chunk
+            chunk, weight = [], 0
+        chunk.append(item)
+        weight += more
+    yield chunk
+
+
+# -- requests over many partitions ---------------------------------------------------------------
+
+
+def partition_chunks(message: P, partitions: str = "partitions") -> Iterator[P]:
+    """Copies of a request with `AT_ONCE` partitions each. `partitions` names a topic's list of them."""
+    # A topic without partitions counts as one, and is answered like any other.
+    places = (
+        (topic, at)
+        for topic in message.topics or ()
+        for at in range(len(getattr(topic, partitions)) or 1)
+    )
+    for chunk in filter(None, chunks(places, lambda _: 1, AT_ONCE)):
+        topics: list[Any] = []
+        for _, group in groupby(chunk, key=lambda place: id(place[0])):
+            run = list(group)
+            (topic, first), (_, last) = run[0], run[-1]
+            topics.append(copy(topic))
+            setattr(topics[-1], partitions, getattr(topic, partitions)[first : last + 1])
+        part = copy(message)
+        part.topics = topics
+        yield part
+
+
+def is_large(message: P, partitions: str = "partitions") -> bool:
+    """Whether it is to be cut (`partition_chunks`)."""
+    topics = message.topics or ()
+    return len(topics) > AT_ONCE or sum(len(getattr(t, partitions)) for t in topics) > AT_ONCE
+
+
+async def merged(broker: Broker, topics: Iterable[T], key: Callable[[T], object]) -> list[T]:
+    """Answers with one entry for each topic, though its partitions were in several parts."""
+    there: dict[object, T] = {}
+    whole: list[T] = []
+    async for topic in broker.slices.each(topics):
+        first = there.setdefault(key(topic), topic)
+        if first is topic:
+            whole.append(topic)
+        else:
+            first.partitions += topic.partitions
+    return whole
+
+
+async def commit_in_parts(
+    broker: Broker,
+    message: M,
+    decide: Callable[[M, FutureHandle, GroupShard, Now], Effects],
+    refuse: Callable[[M, ErrorCode], Any],
+) -> list[Any]:
+    """The answers to the parts, in their order; `refuse` makes that of one which failed."""
+    parts, tickets = list[M](), list[FutureHandle]()
+    runtime = broker.coordinators.groups.runtime
+    async for part in broker.slices.each(partition_chunks(message), at_once=1):
+        parts.append(part)
+        ticket = FutureHandle()
+        tickets.append(ticket)
+        runtime.run(message.group_id, partial(decide, part, ticket), ticket)
+    answers = []
+    for at, ticket in enumerate(tickets):
+        try:
+            answers.append(await ticket.response())
+        except KafkaError as error:
+            answers.append(refuse(parts[at], error.code))
+    return answers
+
+
+# -- changes of the metadata ---------------------------------------------------------------------
+
+
+async def decide_in_parts(
+    broker: Broker,
+    items: Sequence[Item],
+    decide: Callable[[Sequence[Item], MetadataImage], Deciding[Answer]],
+    *,
+    name: Callable[[Item], object],
+    given: Callable[[Item], object] | None = None,
+    weigh: Callable[[Item], int],
+    refuse: Callable[[Sequence[Item], KafkaError], Answer],
+    count: Callable[[Sequence[Item], MetadataImage], int | Steps[int]],
+) -> list[Answer]:
+    """Have the controller decide on `items`; an answer for each part, in order.
+
+    `weigh`: the records that an item needs at most. What could need more than one request may write
+    is counted before anything is written. `refuse`: the answer when a part, or all, cannot be
+    decided. Items with a `name` that others have, too, need nothing and come last, each name in one
+    part: the controller refuses them, as long as it sees them together. It does so once for whatever
+    is `given` (else: named) several times, so that two of those are enough.
+    """
+    parts, weight = await _cut(broker, items, name, given or name, weigh)
+
+    async def answer(part: Sequence[Item]) -> Answer:
+        async with turn(part):
+            return await _decide(broker, part, decide, refuse)
+
+    def turn(part: Sequence[Item]) -> AbstractAsyncContextManager[None]:
+        large = len(part) == 1 and weigh(part[0]) > PART_RECORDS
+        return broker.large_change if large else nullcontext()
+
+    if len(parts) == 1:
+        return [await answer(parts[0])]
+    if weight > MAX_RECORDS_PER_USER_OPERATION:
+        total = 0
+        async for part in broker.slices.each(parts, at_once=1):
+            try:
+                async with turn(part):
+                    more = count(part, broker.image)
+                    total += more if isinstance(more, int) else await paced(more, broker.slices.run)
+                check_record_total(total)
+            except KafkaError as error:
+                return await refuse_in_parts(broker, items, refuse, error)
+    return [await answer(part) async for part in broker.slices.each(parts, at_once=1)]
+
+
+async def refuse_in_parts(
+    broker: Broker,
+    items: Sequence[Item],
+    refuse: Callable[[Sequence[Item], KafkaError], Answer],
+    error: KafkaError,
+) -> list[Answer]:
+    """The answers to parts of a request that is refused as a whole."""
+    return [refuse(part, error) async for part in broker.slices.each(pieces(items), at_once=1)]
+
+
+async def _cut(
+    broker: Broker,
+    items: Sequence[Item],
+    name: Callable[[Item], object],
+    given: Callable[[Item], object],
+    weigh: Callable[[Item], int],
+) -> tuple[list[Sequence[Item]], int]:
+    """The items in parts, at least one, and what they weigh together."""
+    if len(items) == 1:
+        return [items], weigh(items[0])
+    slices = broker.slices
+    first: dict[object, Item] = {}
+    again: dict[object, list[Item]] = {}
+    async for item in slices.each(items):
+        key = name(item)
+        if key not in first:
+            first[key] = item
+            continue
+        same, said = again.setdefault(key, [first[key]]), given(item)
+        if sum(given(each) == said for each in same) < ENOUGH:
+            same.append(item)
+    once = [first[key] async for key in slices.each(first) if key not in again]
+    parts: list[Sequence[Item]] = []
+    total = 0
+
+    def weighed(item: Item) -> int:
+        nonlocal total
+        weight = weigh(item)
+        total += weight
+        return weight
+
+    if once or not again:
+        async for part in slices.each(chunks(once, weighed), at_once=1):
+            parts.append(part)
+    if again:
+        async for some in slices.each(chunks(list(again.values()), len), at_once=1):
+            parts.append(list(chain.from_iterable(some)))
+    return parts, total
+
+
+async def _decide(
+    broker: Broker,
+    part: Sequence[Item],
+    decide: Callable[[Sequence[Item], MetadataImage], Deciding[Answer]],
+    refuse: Callable[[Sequence[Item], KafkaError], Answer],
+) -> Answer:
+    try:
+        return await broker.submit(partial(decide, part))
+    except KafkaError as error:
+        return refuse(part, error)
