@@ -60,13 +60,11 @@ class NodeNetwork:
         for connection in [each for each in self._open if each.broken]:
             connection.transport.abort()
 
-    async def die(self) -> None:
+    def die(self) -> None:
         """Close every connection and open no more, as when the process is killed."""
         self._dead = True
-        while self._open:
-            for connection in list(self._open):
-                connection.transport.abort()
-            await asyncio.sleep(0)
+        for connection in list(self._open):
+            connection.transport.abort()
 
 
 class _Outgoing:

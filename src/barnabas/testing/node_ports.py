@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from barnabas.host import HostPorts, open_ports
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 THREADS = 2
+END_ROUNDS = 20
 
 
 class NodePorts:
@@ -80,13 +82,25 @@ def leave_as_it_is(
     loop: asyncio.AbstractEventLoop, node: Node, ports: NodePorts, network: NodeNetwork
 ) -> None:
     """What the operating system does when a process is killed. The loop is not used again."""
-    loop.run_until_complete(asyncio.gather(network.die(), _close_sockets(node)))
+
+    async def end() -> None:
+        network.die()
+        # Sockets that were being accepted, and tasks that timers start, turn up in later rounds.
+        for _ in range(END_ROUNDS):
+            _close_sockets(node)
+            for task in asyncio.all_tasks() - {asyncio.current_task()}:
+                task.cancel()
+            await asyncio.sleep(0)
+
+    loop.run_until_complete(end())
     for task in asyncio.all_tasks(loop):
         task._log_destroy_pending = False  # type: ignore[attr-defined]
+        with suppress(RuntimeError):
+            task.get_coro().close()
     ports.locks.release()
 
 
-async def _close_sockets(node: Node) -> None:
+def _close_sockets(node: Node) -> None:
     for context in node.listeners:
         if context.socket is not None:
             context.socket.close()
@@ -95,10 +109,6 @@ async def _close_sockets(node: Node) -> None:
             connection.pending.clear()
             if connection.responses.transport is not None:
                 connection.responses.transport.abort()
-    for context in node.listeners:
-        # uvloop's own end takes open sockets amiss.
-        while context.connections:
-            await asyncio.sleep(0)
 
 
 def open_node_ports(

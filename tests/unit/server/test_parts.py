@@ -64,14 +64,16 @@ def records(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     counts: list[int] = []
     submit = MetadataLog.submit
 
-    async def counted(log: MetadataLog, decide: Callable[..., Any], pace: Any = None) -> Any:
+    async def counted(
+        log: MetadataLog, decide: Callable[..., Any], pace: Any = None, **options: Any
+    ) -> Any:
         def noted(image: Any) -> Any:
             made = decide(image)
             decision = made if isinstance(made, Decision) else (yield from made)
             counts.append(len(decision.records))
             return decision
 
-        return await submit(log, noted, pace)
+        return await submit(log, noted, pace, **options)
 
     monkeypatch.setattr(MetadataLog, "submit", counted)
     return counts
