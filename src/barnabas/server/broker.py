@@ -165,11 +165,17 @@ class Broker:
 
     # -- tasks -----------------------------------------------------------------------------------
 
-    def spawn(self, work: Coroutine[Any, Any, None], request: Request | None = None) -> None:
+    def spawn(
+        self,
+        work: Coroutine[Any, Any, None],
+        request: Request | None = None,
+        inner: Coroutine[Any, Any, Any] | None = None,
+    ) -> None:
         """Run `work` beside the loop; its failure is logged, and it ends with the node.
 
         Where `work` answers `request`, a failure closes the connection: else its client, and what
-        the client sent behind it, would wait for ever.
+        the client sent behind it, would wait for ever. `inner` is a coroutine that `work` awaits; it is
+        closed even if the task is cancelled before its first step.
         """
         meter = None if request is None else request.connection.responses.meter
         if meter is not None:
@@ -179,6 +185,8 @@ class Broker:
         if request is not None and request.connection.traffic_class != CLIENT:
             self.slices.priorities[task] = request.connection.traffic_class
         task.add_done_callback(self._task_done)
+        if inner is not None:
+            task.add_done_callback(lambda _: inner.close())
 
     def _task_done(self, task: asyncio.Task[None]) -> None:
         request = self._tasks.pop(task, None)

@@ -154,7 +154,7 @@ def _message_entry(
                 longest = Longest(broker.loop_cpu_ns)
                 large = _large(broker, request, reading, handler, longest)
                 work = _answer_later(broker, request, large, flexible)
-                broker.spawn(Metered(work, longest), request)
+                broker.spawn(Metered(work, longest), request, large)
                 return None
         else:
             message = request.decode(api.request)
@@ -167,7 +167,7 @@ def _message_entry(
                 return out
             broker.spawn(_write_rest(broker, request, writing, out), request)
         elif result is not None:
-            broker.spawn(_answer_later(broker, request, result, flexible), request)
+            broker.spawn(_answer_later(broker, request, result, flexible), request, result)
         return None
 
     return handle
