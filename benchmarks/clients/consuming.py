@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from benchmarks.clients.scenes import Meter, run, serve
@@ -89,7 +90,7 @@ async def barnabas_each(topic: Topic, watch: Watch) -> None:
     await consumer.stop()
 
 
-def confluent(topic: Topic, watch: Watch) -> None:
+def confluent(topic: Topic, watch: Watch, *, tuned: bool = False) -> None:
     """`consume(1000)`."""
     from confluent_kafka import Consumer, TopicPartition
 
@@ -98,8 +99,8 @@ def confluent(topic: Topic, watch: Watch) -> None:
             "bootstrap.servers": topic.address,
             "group.id": "x",
             "enable.auto.commit": False,
-            "queued.min.messages": 1_000_000,
-            "fetch.queue.backoff.ms": 5,  # by default it rests for a second when it has enough
+            # By default it rests for a second when its queue is full.
+            **({"queued.min.messages": 1_000_000, "fetch.queue.backoff.ms": 5} if tuned else {}),
         }
     )
     consumer.assign([TopicPartition(topic.name, number, 0) for number in range(topic.partitions)])
@@ -143,6 +144,7 @@ CLIENTS: dict[str, Callable[[Topic, Watch], Any]] = {
     "barnabas batches": barnabas_batches,
     "barnabas async for": barnabas_each,
     "confluent-kafka consume": confluent,
+    "confluent-kafka consume, tuned": partial(confluent, tuned=True),
     "aiokafka async for": aiokafka,
     "kafka-python for": kafka_python,
 }

@@ -34,6 +34,7 @@ DELETING_S = 0.1
 SLOWER = {
     "barnabas send": 4,
     "barnabas async for": 2,
+    "confluent-kafka consume": 4,
     "aiokafka send": 16,
     "aiokafka async for": 16,
     "kafka-python send": 100,

@@ -1,8 +1,7 @@
-"""Writes the section on clients for Python of benchmarks/RESULTS.md: goals first, then every figure."""
+"""Writes benchmarks/CLIENTS.md: targets first, then every figure."""
 
 from __future__ import annotations
 
-import datetime
 import statistics
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -13,7 +12,6 @@ from benchmarks.clients.memory import CONFIGURED
 from benchmarks.clients.scenes import BATCH_BYTES, LINGER_MS, SCENES, Scene
 from benchmarks.report import HERE, machine, measured, number
 
-TITLE = "## Clients for Python"
 MEMORY_GOAL = 1.5
 """Times what is configured: the allocator's share, and the records at hand."""
 CONFLUENT_IN, CONFLUENT_OUT = "confluent-kafka produce", "confluent-kafka consume"
@@ -36,12 +34,13 @@ class Goal(NamedTuple):
 
 
 GOALS = (
-    Goal("barnabas send_columns", CONFLUENT_IN, 2),
     Goal("barnabas send_many", CONFLUENT_IN, 1.5, keyed=False),
-    Goal("barnabas send_many", CONFLUENT_IN, 1, keyed=True),
+    Goal("barnabas send_many", CONFLUENT_IN, 1.5, keyed=True),
+    Goal("barnabas send_many, numpy", producing.TUNED, 1),
+    Goal("barnabas send_columns", producing.TUNED, 2),
     Goal("barnabas send", "aiokafka send", 3),
-    Goal("barnabas batches", CONFLUENT_OUT, 1),
-    Goal("barnabas batches, buffers", CONFLUENT_OUT, 1),
+    Goal("barnabas batches", CONFLUENT_OUT + ", tuned", 1),
+    Goal("barnabas batches, buffers", CONFLUENT_OUT + ", tuned", 1),
     Goal("barnabas async for", "aiokafka async for", 3),
 )
 
@@ -52,7 +51,7 @@ def _rate_goal(goal: Goal, samples: Samples) -> str:
     cpu = statistics.median(ours["cpu_ns"] / theirs["cpu_ns"] for ours, theirs in pairs)
     keys = {None: "", True: ", with keys", False: ", without keys"}[goal.keyed]
     reached = sum(ratio >= goal.least for ratio in ratios)
-    word = {len(ratios): "yes", 0: "no"}.get(reached, f"in {reached} of {len(ratios)} scenes")
+    word = {len(ratios): "yes", 0: "no"}.get(reached, f"in {reached} of {len(ratios)} workloads")
     return (
         f"| {goal.ours}{keys} | {goal.theirs} | {statistics.median(ratios):.2f} "
         f"| {min(ratios):.2f} to {max(ratios):.2f} | ≥ {goal.least:g}× | {word} | {cpu:.2f} |"
@@ -62,7 +61,7 @@ def _rate_goal(goal: Goal, samples: Samples) -> str:
 def goals(samples: Samples) -> str:
     """A row per goal."""
     rows = [
-        "| measure | beside | ratio | in the scenes | goal | reached | CPU per event, ratio |",
+        "| measure | beside | ratio | range | target | reached | CPU per event, ratio |",
         "|---|---|--:|--:|---|---|--:|",
     ]
     rows += [_rate_goal(goal, samples) for goal in GOALS]
@@ -70,7 +69,7 @@ def goals(samples: Samples) -> str:
     floor = samples[None, "floor"]
     for name in ours:
         ratio = ours[name] / theirs[name]
-        goal, word = ("≤ 1×", "yes" if ratio <= 1 else "no") if "p99" in name else ("told", "")
+        goal, word = ("≤ 1×", "yes" if ratio <= 1 else "no") if "p99" in name else ("none", "")
         rows.append(
             f"| end to end, {name}: {ours[name]:.2f} ms | confluent-kafka: {theirs[name]:.2f} ms "
             f"| {ratio:.2f} | floor: {floor[name]:.2f} ms | {goal} | {word} | |"
@@ -85,16 +84,6 @@ def goals(samples: Samples) -> str:
     return "\n".join(rows)
 
 
-def headroom(samples: Samples) -> str:
-    """The ratios of the floor to confluent-kafka where lz4 is most of the work."""
-    ratios = [
-        samples[scene, producing.FLOOR]["rate"] / samples[scene, CONFLUENT_IN]["rate"]
-        for scene in SCENES
-        if scene.large and scene.codec == "lz4"
-    ]
-    return f"{min(ratios):.2f} to {max(ratios):.2f}"
-
-
 def rates(samples: Samples, clients: Iterable[str]) -> str:
     """A row per scene, a column per client: events per second, and the CPU that one takes."""
     names = list(clients)
@@ -107,41 +96,34 @@ def rates(samples: Samples, clients: Iterable[str]) -> str:
 
 
 def write(samples: Samples, rounds: int, say: Callable[[str], None]) -> None:
-    """Put the section at the end of the page, in the place of an older one."""
-    today = datetime.datetime.now(datetime.UTC).date().isoformat()
+    """Replace the page."""
     summary = goals(samples)
     say("\n" + summary)
-    page = HERE / "RESULTS.md"
-    others = page.read_text(encoding="utf-8").partition(TITLE)[0].rstrip()
-    page.write_text(
-        f"""{others}
+    (HERE / "CLIENTS.md").write_text(
+        f"""# Python clients compared
 
-{TITLE}
+`make bench ARGS=--clients` writes this page. It measured {measured()} on
+{machine()}. One node in page-cache mode served all clients, on the same cores.
+Figures are medians of {rounds} rounds in random order.
 
-Written on {today} for {measured()} (`make bench ARGS=--clients` writes this section alone): one node of
-ours in page-cache mode for all clients, in one run on
-{machine()}; the node ran on the same cores.
-Medians of {rounds} rounds in changing order. Each client has one process and its best settings: acks=all,
-idempotent, batches of {BATCH_BYTES >> 10} KiB, linger {LINGER_MS} ms, uvloop where it runs on asyncio. One event in ten has a
-header; lz4 halves the values.
+Every client has its default settings, except that producers are idempotent and use the workload's codec. Clients on
+asyncio run on uvloop. One record in ten has a header; lz4 halves the values. `send_many` runs without numpy, as in the
+default install; our other columns may use it. Tuned confluent-kafka has batches of {BATCH_BYTES >> 10} KiB, a linger of
+{LINGER_MS} ms, larger queues and a short fetch backoff.
 
 {summary}
 
-*Ratio* is ours ÷ theirs in events per second, the median of the scenes. End to end: from `send` to the
-consumer's hands, linger 0: *alone* one event each 3 ms, *many* 50 events each millisecond (`send_many`,
-`batches`); *floor*: Python without a client, which only writes frames that were encoded beforehand.
-Memory: by how much a process grows that sends or reads 160 MB, beside `buffer.memory`, or
-`prefetch.bytes` and `fetch.max.bytes`.
+*Ratio* is our rate divided by theirs, the median over the workloads. *End to end* is the time from `send` to the consumer
+with `linger.ms=0`: one record every 3 ms (*alone*), or 50 every millisecond (*many*). *Floor* is Python without a client,
+writing frames that were encoded beforehand. *Memory* is the growth of a process that sends or reads 160 MB.
 
-### In
+## Producers
 
-Events per second, and the processor time of the client's process for each. The *{producing.FLOOR}* is no
-client: it compresses, checksums and writes records that were encoded beforehand, on all cores, in no order and
-without sequence numbers. With 1 KB and lz4 it is {headroom(samples)} times as fast as confluent-kafka.
+Records per second, and the client's CPU time per record.
 
 {rates(samples, producing.CLIENTS)}
 
-### Out
+## Consumers
 
 {rates(samples, consuming.CLIENTS)}
 """,

@@ -1,4 +1,6 @@
-"""Producers for Python, each at its best settings; runs in a process of its own.
+"""Producers for Python, with default settings; each runs in a process of its own.
+
+All are idempotent, and get the scene's codec. "tuned" columns also have large batches.
 
 Each sends a first event before the clock runs: by then it is connected and has its producer id.
 """
@@ -8,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import sys
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import accumulate, islice
 from typing import Any
 
@@ -20,6 +24,13 @@ SOME = 500
 FIRST = b"first"
 WAIT_S = 60
 FLOOR = "floor of producers"
+TUNED = "confluent-kafka produce, tuned"
+TUNING = {
+    "linger.ms": LINGER_MS,
+    "batch.size": BATCH_BYTES,
+    "batch.num.messages": 100_000,
+    "queue.buffering.max.messages": 1_000_000,
+}
 _COLUMNS: dict[int, object] = {}
 """By the `id` of their lists, which stay as long as the process."""
 
@@ -28,8 +39,6 @@ def settings(load: Load) -> dict[str, object]:
     """The same for all of ours."""
     return {
         "bootstrap.servers": load.address,
-        "batch.size": BATCH_BYTES,
-        "linger.ms": LINGER_MS,
         "compression.type": load.scene.codec,
     }
 
@@ -56,10 +65,12 @@ async def barnabas_send(load: Load, meter: Meter) -> None:
         assert all(future.exception() is None for future in futures)
 
 
-async def barnabas_send_many(load: Load, meter: Meter) -> None:
-    """One `send_many`."""
-    import numpy  # noqa: F401 (it is loaded by the first call, before the clock runs)
-
+async def barnabas_send_many(load: Load, meter: Meter, *, arrays: bool = False) -> None:
+    """One `send_many`; `arrays`: with numpy, which the default install lacks."""
+    if arrays:
+        import numpy  # noqa: F401 (before the clock runs)
+    else:
+        sys.modules["numpy"] = None
     from barnabas import Producer
 
     async with Producer(settings(load)) as producer:
@@ -95,20 +106,15 @@ def _column(strings: list[bytes]) -> Any:
     return _COLUMNS[id(strings)]
 
 
-def confluent(load: Load, meter: Meter) -> None:
+def confluent(load: Load, meter: Meter, tuning: Mapping[str, object] | None = None) -> None:
     """confluent-kafka's `produce`, librdkafka behind it."""
     from confluent_kafka import Producer
 
     producer = Producer(
         {
             "bootstrap.servers": load.address,
-            "acks": "all",
             "enable.idempotence": True,
-            "linger.ms": LINGER_MS,
-            "batch.size": BATCH_BYTES,
-            "batch.num.messages": 100_000,
-            "queue.buffering.max.messages": 1_000_000,
-            "partitioner": "murmur2_random",
+            **(tuning or {}),
             "compression.type": load.scene.codec,
         }
     )
@@ -137,8 +143,6 @@ async def aiokafka(load: Load, meter: Meter) -> None:
     producer = AIOKafkaProducer(
         bootstrap_servers=load.address,
         enable_idempotence=True,
-        linger_ms=LINGER_MS,
-        max_batch_size=BATCH_BYTES,
         compression_type=None if load.scene.codec == "none" else load.scene.codec,
     )
     await producer.start()
@@ -161,8 +165,6 @@ def kafka_python(load: Load, meter: Meter) -> None:
         bootstrap_servers=load.address,
         acks="all",
         enable_idempotence=True,
-        linger_ms=LINGER_MS,
-        batch_size=BATCH_BYTES,
         compression_type=None if load.scene.codec == "none" else load.scene.codec,
     )
     topic = load.topic
@@ -184,8 +186,10 @@ def floor(load: Load, meter: Meter) -> None:
 CLIENTS: dict[str, Callable[[Load, Meter], Any]] = {
     "barnabas send_columns": barnabas_send_columns,
     "barnabas send_many": barnabas_send_many,
+    "barnabas send_many, numpy": partial(barnabas_send_many, arrays=True),
     "barnabas send": barnabas_send,
     "confluent-kafka produce": confluent,
+    TUNED: partial(confluent, tuning=TUNING),
     "aiokafka send": aiokafka,
     "kafka-python send": kafka_python,
     FLOOR: floor,

@@ -141,3 +141,12 @@ def test_default_batches_fit_a_topic_with_a_small_limit(broker):
     with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         places = producer.send_many("t", [bytes(100)] * 10_000).result(60)
     assert places[-1].offset + places[-1].records == 10_000
+
+
+def test_a_timestamp_in_seconds_gets_one_warning(broker, caplog):
+    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+        producer.send("t", b"x").result(60)
+        assert "not seconds" not in caplog.text
+        producer.send("t", b"x", timestamp_ms=1_798_000_000).result(60)
+        producer.send_many("t", [b"x"], timestamps_ms=[1_798_000_001]).result(60)
+    assert caplog.text.count("not seconds") == 1

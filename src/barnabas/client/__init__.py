@@ -1,5 +1,5 @@
-"""The Kafka client: pure cores, an asyncio face and a blocking one.
+"""The Kafka client: pure cores, with an asyncio API and a blocking API on top.
 
-`cluster` holds connections and metadata; `producer`, `consumer`, `fetching` and `admin` work on it,
+`cluster` holds connections and metadata; `producer`, `consumer`, `fetching` and `admin` use it.
 `membership` keeps a member in its group, and `processing` runs handlers in parallel.
 """

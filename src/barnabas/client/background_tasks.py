@@ -1,4 +1,4 @@
-"""Work in the background, one piece of each name at a time."""
+"""Named background tasks, at most one of each name at a time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class BackgroundTasks:
-    """`ended` is called after each, with the exception that ended it if there was one."""
+    """Runs tasks by name. `ended` is called after each task, with its exception or None."""
 
     def __init__(self, ended: Callable[[BaseException | None], None]) -> None:
         self._ended = ended

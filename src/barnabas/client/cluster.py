@@ -1,4 +1,4 @@
-"""The asyncio face of a cluster: a connection per node, metadata, and calls with retries."""
+"""A client's view of a cluster: a connection per node, metadata, and requests with retries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes wrong behind the application's back and is tried again: the log tells of it."""
+"""Logs background requests that keep failing, without flooding the log."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _MOST = 1_000
 
 
 class RetryLog:
-    """Counts failures in a row. The 2nd, 20th, 200th ... is a warning: one alone is part of life."""
+    """Counts consecutive failures, and warns at the 2nd, 20th, 200th and so on. One failure is normal."""
 
     def __init__(self) -> None:
         self._failures: Counter[str] = Counter()

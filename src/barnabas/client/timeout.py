@@ -1,4 +1,4 @@
-"""A bound on how long something may take, by the client's clock."""
+"""A timeout that runs on the client's clock, so that the simulator controls it."""
 
 from __future__ import annotations
 

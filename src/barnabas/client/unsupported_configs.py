@@ -1,8 +1,8 @@
-"""Kafka's settings that ask for nothing here, and those whose meaning is not built.
+"""Settings of Kafka's Java clients that have no effect here, or are not supported.
 
-With those that work these are all settings of Apache Kafka 4.3.1's clients, so that a configuration
-can be taken along: what is dropped makes nothing weaker, and everything else is refused with what
-to do about it.
+Together with the supported ones these are all client settings of Apache Kafka 4.3.1, so an existing
+configuration can be reused. A setting is ignored only if that weakens nothing; any other is refused,
+with advice.
 """
 
 from __future__ import annotations
@@ -43,36 +43,38 @@ _SECURITY: Final = (
 _JAVA: Final = "a Java class can't run here"
 
 
-class Only(NamedTuple):
-    """Values with which a setting asks for nothing, beside an empty one; what is told of others."""
+class AcceptedValues(NamedTuple):
+    """The values, besides an empty one, with which a setting can be ignored; and the error for others."""
 
     values: tuple[str, ...]
     told: str
 
 
-Elsewhere: TypeAlias = Mapping[str, Only | None]
+UnsupportedConfigs: TypeAlias = Mapping[str, AcceptedValues | None]
 """Names, and None for those that ask for nothing here, whatever they say."""
-ADMIN: Final[Elsewhere] = {
+ADMIN: Final[UnsupportedConfigs] = {
     **dict.fromkeys(_SECURITY),
     **dict.fromkeys(
         _names("sasl.oauthbearer.assertion", "file private.key.file"),
-        Only((), "the jwt-bearer grant is not supported: get the token in oauth_cb"),
+        AcceptedValues((), "the jwt-bearer grant is not supported: get the token in oauth_cb"),
     ),
     # Cloud providers hand out one file for all kinds of clients.
     "acks": None,
     "session.timeout.ms": None,
-    "bootstrap.controllers": Only(
+    "bootstrap.controllers": AcceptedValues(
         (), "controllers are not asked directly yet: give bootstrap.servers"
     ),
-    "client.dns.lookup": Only(
+    "client.dns.lookup": AcceptedValues(
         ("use_all_dns_ips",),
         "canonical names are not looked up: leave it out, and name brokers as their certificates do",
     ),
-    "config.providers": Only((), "is not built: read secrets in Python, and give their values"),
+    "config.providers": AcceptedValues(
+        (), "is not built: read secrets in Python, and give their values"
+    ),
     "connections.max.idle.ms": None,  # the node closes what is idle; it is opened again when needed
     "enable.metrics.push": None,  # nothing is measured that a node could ask for
     "metadata.recovery.rebootstrap.trigger.ms": None,  # that is done as soon as no known node answers
-    "metric.reporters": Only(
+    "metric.reporters": AcceptedValues(
         ("org.apache.kafka.common.metrics.jmxreporter",), f"{_JAVA}: leave it out"
     ),
     "metrics.num.samples": None,
@@ -81,24 +83,26 @@ ADMIN: Final[Elsewhere] = {
     "receive.buffer.bytes": None,  # the kernel sizes both by what the connection needs
     "send.buffer.bytes": None,
 }
-_RECORDS: Final[Elsewhere] = {
+_RECORDS: Final[UnsupportedConfigs] = {
     **{name: only for name, only in ADMIN.items() if name != "bootstrap.controllers"},
-    "interceptor.classes": Only((), f"{_JAVA}: do its work around the calls of the client"),
+    "interceptor.classes": AcceptedValues(
+        (), f"{_JAVA}: do its work around the calls of the client"
+    ),
 }
-PRODUCER: Final[Elsewhere] = {
+PRODUCER: Final[UnsupportedConfigs] = {
     **{name: only for name, only in _RECORDS.items() if name != "acks"},
     "metadata.max.idle.ms": None,  # what is known of a topic is small, and looked up when it is old
-    "partitioner.availability.timeout.ms": Only(
+    "partitioner.availability.timeout.ms": AcceptedValues(
         ("0",), "is not built yet: leave it out; partitions of busy nodes get fewer records anyway"
     ),
-    "partitioner.class": Only(
+    "partitioner.class": AcceptedValues(
         (), f"{_JAVA}: choose one by the setting `partitioner`, or name each record's partition"
     ),
-    "transaction.two.phase.commit.enable": Only(
+    "transaction.two.phase.commit.enable": AcceptedValues(
         ("false",), "transactions that another system decides are not built yet: leave it out"
     ),
 }
-CONSUMER: Final[Elsewhere] = {
+CONSUMER: Final[UnsupportedConfigs] = {
     **{name: only for name, only in _RECORDS.items() if name != "session.timeout.ms"},
     "check.crcs": None,  # they are always checked
     "internal.throw.on.fetch.stable.offset.unsupported": None,
@@ -107,7 +111,7 @@ CONSUMER: Final[Elsewhere] = {
 }
 
 
-def settled(given: Mapping[str, object], elsewhere: Elsewhere) -> dict[str, object]:
+def settled(given: Mapping[str, object], elsewhere: UnsupportedConfigs) -> dict[str, object]:
     """What is left of `given` for this client. Raises `ValueError` for what is not built."""
     left: dict[str, object] = {}
     for name, value in given.items():

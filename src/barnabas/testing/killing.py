@@ -7,7 +7,7 @@ import asyncio
 from barnabas import sync
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.api import Consumer
-from barnabas.client.consumer.running import Running
+from barnabas.client.consumer.running import ConsumerRuntime
 
 
 def kill(client: Consumer | sync.Consumer | sync.Producer) -> None:
@@ -24,7 +24,7 @@ def kill(client: Consumer | sync.Consumer | sync.Producer) -> None:
             engine._ports.close()
             engine._thread.stop()
         return
-    running: Running | None = client._running
+    running: ConsumerRuntime | None = client._running
     client._running = None
     if running is not None:
         running.thread.call(running.engine.abandon())

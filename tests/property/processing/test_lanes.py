@@ -15,7 +15,13 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from barnabas.client.consumer.records import Event
 from barnabas.client.processing.completed_ranges import decode
-from barnabas.client.processing.key_scheduler import KeyScheduler, Limits, Order, Part, Work
+from barnabas.client.processing.key_scheduler import (
+    KeyScheduler,
+    Limits,
+    Order,
+    PartitionProgress,
+    WorkItem,
+)
 
 CONCURRENCY, IN_FLIGHT, HELD = 4, 6, 12
 PARTITIONS = st.sampled_from([0, 1])
@@ -39,8 +45,8 @@ class Processing(RuleBasedStateMachine):
         """A process begins."""
         self.lanes = KeyScheduler(self.order, Limits(CONCURRENCY, IN_FLIGHT, HELD, 1 << 20))
         self.lanes.partitions = 2
-        self.parts: dict[int, Part] = {}
-        self.at_work: list[Work] = []
+        self.parts: dict[int, PartitionProgress] = {}
+        self.at_work: list[WorkItem] = []
 
     def committed(self, partition: int, offset: int) -> bool:
         """Whether the group's offsets say that this record is done."""
@@ -81,7 +87,7 @@ class Processing(RuleBasedStateMachine):
             self._may_begin(work)
             self.at_work.append(work)
 
-    def _may_begin(self, work: Work) -> None:
+    def _may_begin(self, work: WorkItem) -> None:
         event = work.event
         assert not self.committed(event.partition, event.offset), "it was done"
         for other in self.at_work:

@@ -14,7 +14,7 @@ import pytest
 from barnabas import Consumer, Producer, serialization
 from barnabas.client.consumer.records import Event
 from barnabas.client.consumer.settings import consumer_settings
-from barnabas.client.processing.failures import Bury, Retry, judge
+from barnabas.client.processing.failures import Retry, SendToDlq, judge
 from barnabas.client.producer.settings import producer_settings
 from barnabas.ports import Buffer
 from barnabas.serialization import (
@@ -89,9 +89,9 @@ def test_a_decoder_goes_to_processes_with_its_errors() -> None:
     assert str(error) == "the value of t-3 at offset 14 cannot be deserialized: Order lacks number"
     assert (error.topic, error.partition, error.offset, error.data) == ("t", 3, 14, b"{}")
     assert repr(error) == f"DeserializationError({str(error)!r})"  # no data: it goes into logs
-    assert judge(Retry(), 1, error, dead_letter=True, below=lambda _: 0) == Bury()
+    assert judge(Retry(), 1, error, dead_letter=True, below=lambda _: 0) == SendToDlq()
     error.retriable = True  # nobody could be asked
-    assert judge(Retry(), 1, error, dead_letter=True, below=lambda _: 0) != Bury()
+    assert judge(Retry(), 1, error, dead_letter=True, below=lambda _: 0) != SendToDlq()
 
 
 @pytest.mark.parametrize(

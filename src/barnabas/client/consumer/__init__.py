@@ -1,5 +1,5 @@
-"""The consumer: a core on a loop in a thread of its own, and two faces for applications.
+"""The consumer: an engine on an event loop in its own thread, with an asyncio and a blocking API.
 
-The network, the membership and the prefetching live in the core's thread, so that heartbeats never
-wait for the application. Records are decoded in the application's thread, when it asks for them.
+Networking, group membership and prefetching run in the engine's thread, so heartbeats never wait for
+the application. Records are decoded in the application's thread, when it asks for them.
 """

@@ -1,4 +1,4 @@
-"""`barnabas.Consumer`: the asyncio face."""
+"""`barnabas.Consumer`: the asyncio API."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Any, TypeVar
 
-from barnabas.client.consumer.arguments import Configured, record_limit
-from barnabas.client.consumer.decoding import MustAsk
+from barnabas.client.consumer.arguments import ConsumerBase, record_limit
+from barnabas.client.consumer.decoding import SchemaLookupNeeded
 from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
-    Running,
+    ConsumerRuntime,
     StartOffsets,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
@@ -35,13 +35,13 @@ from barnabas.ports import Clock
 T = TypeVar("T")
 
 
-def _dismiss(opening: asyncio.Future[Running]) -> None:
+def _dismiss(opening: asyncio.Future[ConsumerRuntime]) -> None:
     """Nobody waited until the consumer was there."""
     if not opening.cancelled() and opening.exception() is None:
         opening.result().dismiss()
 
 
-class Consumer(Configured[K, V]):
+class Consumer(ConsumerBase[K, V]):
     """Reads topics, alone or as a member of a group.
 
         async with Consumer("orders", group_id="billing", bootstrap_servers="...") as consumer:
@@ -60,7 +60,7 @@ class Consumer(Configured[K, V]):
     """
 
     def _begin(self) -> None:
-        self._running: Running | None = None
+        self._running: ConsumerRuntime | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiters: list[asyncio.Future[None]] = []
         self._stopping = False
@@ -74,7 +74,7 @@ class Consumer(Configured[K, V]):
             raise RuntimeError("this consumer runs already")
         self._loop = asyncio.get_running_loop()
         opening = asyncio.ensure_future(
-            asyncio.to_thread(Running, self._setup, self._heard, self._tell)
+            asyncio.to_thread(ConsumerRuntime, self._setup, self._heard, self._tell)
         )
         try:
             self._running = await asyncio.shield(opening)
@@ -122,7 +122,7 @@ class Consumer(Configured[K, V]):
     ) -> None:
         await self.stop(finished=kind is None)
 
-    def _core(self) -> Running:
+    def _core(self) -> ConsumerRuntime:
         if self._running is None:
             raise RuntimeError("this consumer does not run: use it in `async with`, or start it")
         return self._running.ours()
@@ -172,7 +172,7 @@ class Consumer(Configured[K, V]):
                     if self._running is not running:
                         return
                 running.hand.finish()
-            except MustAsk as must:
+            except SchemaLookupNeeded as must:
                 given = True
                 await asyncio.to_thread(must.ask)
             if not given:
@@ -200,11 +200,11 @@ class Consumer(Configured[K, V]):
             self._raise(running)
         return events
 
-    async def _taken(self, running: Running, limit: int) -> list[Event[Any, Any]]:
+    async def _taken(self, running: ConsumerRuntime, limit: int) -> list[Event[Any, Any]]:
         while True:
             try:
                 return running.hand.take(limit)
-            except MustAsk as must:
+            except SchemaLookupNeeded as must:
                 await asyncio.to_thread(must.ask)
 
     async def get_batch(
@@ -289,12 +289,12 @@ class Consumer(Configured[K, V]):
         if self._processor is not None:
             self._processor.stop()
 
-    def _raise(self, running: Running) -> None:
+    def _raise(self, running: ConsumerRuntime) -> None:
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
         running.engine.raise_errors()
 
-    async def _wait(self, running: Running, timeout_ms: int | None) -> None:
+    async def _wait(self, running: ConsumerRuntime, timeout_ms: int | None) -> None:
         """Until something is ready, or time is up."""
         loop = self._loop = asyncio.get_running_loop()  # it may be another one by now
         waiter: asyncio.Future[None] = loop.create_future()
@@ -441,7 +441,7 @@ async def _called(method: Any, partitions: list[TopicPartition]) -> None:
         await result
 
 
-async def _on(running: Running, work: Coroutine[Any, Any, T]) -> T:
+async def _on(running: ConsumerRuntime, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the core's loop; cancelling the caller cancels it."""
     try:
         future = asyncio.run_coroutine_threadsafe(work, running.thread.loop)

@@ -1,4 +1,4 @@
-"""The constructor that both faces of the consumer share, and the types that follow from it."""
+"""The constructor and type parameters that the asyncio and the blocking consumer share."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ def record_limit(max_records: int | None) -> int | None:
     return max_records
 
 
-class Configured(Generic[K, V]):
+class ConsumerBase(Generic[K, V]):
     """A consumer of keys K and values V: bytes, unless there are deserializers."""
 
     @overload
     def __init__(
-        self: Configured[K, V],
+        self: ConsumerBase[K, V],
         *what: What,
         listener: RebalanceListener | None = None,
         key_deserializer: Deserializer[K] | Callable[[bytes], K],
@@ -37,7 +37,7 @@ class Configured(Generic[K, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: Configured[bytes, V],
+        self: ConsumerBase[bytes, V],
         *what: What,
         listener: RebalanceListener | None = None,
         value_deserializer: Deserializer[V] | Callable[[bytes], V],
@@ -45,7 +45,7 @@ class Configured(Generic[K, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: Configured[K, bytes],
+        self: ConsumerBase[K, bytes],
         *what: What,
         listener: RebalanceListener | None = None,
         key_deserializer: Deserializer[K] | Callable[[bytes], K],

@@ -1,4 +1,4 @@
-"""`barnabas.sync.Consumer`: the blocking face, over the same core."""
+"""`barnabas.sync.Consumer`: the blocking API, over the same engine."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import Any, TypeVar
 
-from barnabas.client.consumer.arguments import LISTENER_METHODS, Configured, record_limit
+from barnabas.client.consumer.arguments import LISTENER_METHODS, ConsumerBase, record_limit
 from barnabas.client.consumer.commit_holds import CommitHolds
-from barnabas.client.consumer.decoding import MustAsk
+from barnabas.client.consumer.decoding import SchemaLookupNeeded
 from barnabas.client.consumer.records import Batch, Event, K, V
 from barnabas.client.consumer.running import (
     BEGINNING,
     END,
-    Running,
+    ConsumerRuntime,
     StartOffsets,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
@@ -38,7 +38,7 @@ SLICE_MS = 3_600_000
 """Waiting without an end comes in slices of this."""
 
 
-class Consumer(Configured[K, V]):
+class Consumer(ConsumerBase[K, V]):
     """Reads topics, alone or as a member of a group; for programs without asyncio.
 
         with Consumer("orders", group_id="billing", bootstrap_servers="...") as consumer:
@@ -63,7 +63,7 @@ class Consumer(Configured[K, V]):
         self._lock = Lock()
         self._closing = False
         self._processor: Processor | None = None
-        running = Running(self._setup, self._heard, self._tell)
+        running = ConsumerRuntime(self._setup, self._heard, self._tell)
         self._executor = running.ports.executor
         self._holders = CommitHolds(
             lambda: running.soon(running.engine.moved),
@@ -72,7 +72,7 @@ class Consumer(Configured[K, V]):
         running.hand.before_giving = self._holders.hold
         self._looping: Thread | None = None
         """The thread of `for event in consumer`, if that was the last way to ask."""
-        self._running: Running | None = running
+        self._running: ConsumerRuntime | None = running
         if self._subscription:
             try:
                 self.subscribe(self._subscription)
@@ -131,7 +131,7 @@ class Consumer(Configured[K, V]):
     def _another_loops(self) -> bool:
         return self._looping not in (None, current_thread())
 
-    def _core(self) -> Running:
+    def _core(self) -> ConsumerRuntime:
         if self._running is None:
             raise ClientError("the consumer is closed")
         return self._running.ours()
@@ -166,7 +166,7 @@ class Consumer(Configured[K, V]):
                     yield event
                     if not self._alive():
                         return
-            except MustAsk as must:
+            except SchemaLookupNeeded as must:
                 must.ask()
 
     def get_many(
@@ -195,8 +195,8 @@ class Consumer(Configured[K, V]):
 
     def _next(
         self,
-        running: Running,
-        take: Callable[[Running], G],
+        running: ConsumerRuntime,
+        take: Callable[[ConsumerRuntime], G],
         timeout_ms: int,
         *,
         loops: bool = False,
@@ -225,7 +225,7 @@ class Consumer(Configured[K, V]):
                         self._latch = Latch()
                     latch = self._latch
                     found = self._take(take, running)
-            except MustAsk as must:
+            except SchemaLookupNeeded as must:
                 must.ask()
                 continue
             if found:
@@ -237,7 +237,7 @@ class Consumer(Configured[K, V]):
             if not running.engine.ready and not running.engine.errors:
                 latch.wait(left / 1000)
 
-    def _take(self, take: Callable[[Running], G], running: Running) -> G:
+    def _take(self, take: Callable[[ConsumerRuntime], G], running: ConsumerRuntime) -> G:
         """Who gets nothing holds nothing: neither what was passed over nor what was taken back."""
         try:
             found = take(running)

@@ -1,4 +1,4 @@
-"""Which thread has events of which partitions in its hands: no commit passes them."""
+"""Keeps commits from passing records that another thread is still processing."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ _log = logging.getLogger("barnabas.client")
 
 
 class CommitHolds:
-    """The threads that share a blocking consumer. A method that names none speaks for its caller.
+    """Tracks the records in progress in each thread that shares a blocking consumer.
 
-    `moved` tells the core that something is out of a thread's hands; `commits`: there is a group.
+    Methods act for the calling thread. `moved` notifies the engine when a thread has finished its
+    records; `commits` is true if the consumer has a group.
     """
 
     def __init__(self, moved: Callable[[], None], *, commits: bool) -> None:

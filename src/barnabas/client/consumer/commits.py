@@ -1,4 +1,4 @@
-"""Commits of a consumer, one after the other, so that none overtakes a later one."""
+"""Offset commits of a consumer. They are sent one at a time, so an old one never overwrites a newer one."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ _SOON = frozenset({ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.STALE_MEMBER_EPOCH
 """Accepted once the rebalance is over, if the partition is still ours then."""
 
 
-class Commits:
-    """What a group has committed, and commits of this consumer."""
+class OffsetCommitter:
+    """Commits this consumer's offsets, and fetches the group's committed ones."""
 
     def __init__(
         self,

@@ -13,9 +13,10 @@ from barnabas.serialization.conversion import Conversion
 from barnabas.serialization.registry.schemas import RegistryError, SchemaNotFound
 
 
-class MustAsk(Exception):
-    """The next event can be decoded once somebody was asked: call `ask` where that may block, and
-    take the event again. Nothing was handed out."""
+class SchemaLookupNeeded(Exception):
+    """The next record needs a request to the schema registry. Call `ask` where blocking is allowed, then
+    read the record again. Nothing was returned.
+    """
 
     def __init__(self, decoder: Decoder, event: Event) -> None:
         super().__init__(decoder, event)
@@ -35,11 +36,11 @@ class Decoder:
         self._value = value
 
     def decode(self, event: Event) -> Event[Any, Any]:
-        """The event with objects. Never blocks. Raises `MustAsk`, `DeserializationError`."""
+        """The event with objects. Never blocks. Raises `SchemaLookupNeeded`, `DeserializationError`."""
         if _waits(self._key, "key", event.key, event) or _waits(
             self._value, "value", event.value, event
         ):
-            raise MustAsk(self, event)
+            raise SchemaLookupNeeded(self, event)
         return self.decoded(event)
 
     def decoded(self, event: Event) -> Event[Any, Any]:
@@ -79,7 +80,7 @@ class _Coroutine(_Function):
     async def __call__(self, event: Event) -> Any:
         try:
             given = self._decoder.decode(event)
-        except MustAsk:
+        except SchemaLookupNeeded:
             given = await asyncio.to_thread(self._decoder.decoded, event)
         return await self._handler(given)
 

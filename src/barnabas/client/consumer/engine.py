@@ -1,6 +1,6 @@
-"""The consumer's core: everything but the application's own calls, on one event loop.
+"""The consumer's engine: assignment, positions, prefetching and auto-commit, on one event loop.
 
-Methods run on the core's loop, except `ready`, `room` and what is said to be for any thread.
+Methods run on that loop unless their docstring says otherwise. The application's thread reads `ready`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from barnabas.client.cluster import Address, Cluster
 from barnabas.client.config import ClientConfig
-from barnabas.client.consumer.commits import Commits
+from barnabas.client.consumer.commits import OffsetCommitter
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.member import Core, Member
@@ -88,7 +88,7 @@ class Engine:
         self._matcher: Matcher | None = None
         self._coordinator: Coordinator | None = None
         self._member: Member | None = None
-        self._commits: Commits | None = None
+        self._commits: OffsetCommitter | None = None
         self._moved = asyncio.Event()
         self._timer: Timer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -100,7 +100,7 @@ class Engine:
         await self.cluster.__aenter__()
         if self.config.group_id is not None:
             self._coordinator = Coordinator(self.cluster, self.config.group_id)
-            self._commits = Commits(
+            self._commits = OffsetCommitter(
                 self.cluster, self._coordinator, self.leases, self.config.group_instance_id
             )
             if self.config.enable_auto_commit:
@@ -508,7 +508,7 @@ class Engine:
     # -- commits --
 
     @property
-    def commits(self) -> Commits:
+    def commits(self) -> OffsetCommitter:
         """Raises `ValueError` without a group."""
         if self._commits is None:
             raise ValueError("commits need a group.id")

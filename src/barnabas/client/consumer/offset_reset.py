@@ -1,4 +1,4 @@
-"""Where a partition is begun when nothing is committed, or gone on with when its log has changed."""
+"""auto.offset.reset: where to start without a committed offset, or when the position is not in the log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets events pass one by one without a lock or a line of Python, and can be shut by another thread."""
+"""Advances a partition's position record by record, without a lock or Python code per record."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ T = TypeVar("T")
 
 
 class PositionCursor:
-    """For events with these `offsets`; the reader stood at `start` before them, and at `end` behind.
+    """The position within one batch: `start` before its first record, `end` after its last.
 
-    Each event takes a ticket, in one step of the interpreter. Who shuts it takes all that are left, so
-    that both know for each event whether it has passed.
+    Each record takes one item of an iterator, which is atomic in CPython. Another thread stops the
+    cursor by exhausting that iterator, so both threads agree on which records were returned.
     """
 
     __slots__ = ("_end", "_offsets", "_start", "_tickets", "_withdrawn")

@@ -1,7 +1,7 @@
-"""What the application has in its hands, and the next things for them.
+"""Returns prefetched records to the application, and tracks which of them are processed.
 
-All methods run in the application's thread, one caller at a time. They never wait; faces do that.
-An event counts as processed when the application asks for the next one.
+All methods run in the application's thread, one caller at a time, and never wait. A record counts as
+processed when the application asks for the next one.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from barnabas.client.fetching.core import FetchedBatch
 Decode: TypeAlias = Callable[[Event], Event[Any, Any]]
 
 
-class Piece:
-    """A decoded batch under a lease; the lease says how much of it was handed out."""
+class DecodedBatch:
+    """A decoded batch. The position of its partition says how much of it was returned."""
 
     __slots__ = ("batch", "end", "lease", "token")
 
@@ -39,15 +39,18 @@ class _Backlog:
 
     def __init__(self, token: object) -> None:
         self.token = token
-        self.piece: Piece | None = None
+        self.piece: DecodedBatch | None = None
         self.deliveries: list[Delivery] = []
         self.nbytes = 0
         self.dropped = False
 
 
 class RecordReader:
-    """Takes batches from the core. `soon` calls something on the core's loop; `decode` makes events
-    with objects of those with bytes, or raises: then that one is not handed out."""
+    """Takes batches from the engine and decodes them.
+
+    `soon` runs a callback on the engine's loop. `decode` applies the deserializers; a record for which
+    it raises is not returned, and the position stays in front of it.
+    """
 
     def __init__(
         self,
@@ -61,7 +64,7 @@ class RecordReader:
         self._runs = Runs(engine.config.max_inflated_batch_bytes)
         self._share = engine.config.prefetch_bytes // 4
         self._told_bytes = 0
-        self._piece: Piece | None = None
+        self._piece: DecodedBatch | None = None
         self._paused: dict[AssignedPartition, _Backlog] = {}
         self._touched: list[AssignedPartition] = []
         self.before_giving: Callable[[AssignedPartition], None] | None = None
@@ -101,7 +104,7 @@ class RecordReader:
         self._touched.append(lease)
         return True
 
-    def _next(self) -> Piece | None:
+    def _next(self) -> DecodedBatch | None:
         """What is handed out next, None when nothing is ready. Raises `ClientError`."""
         while True:
             piece = self._piece
@@ -114,7 +117,7 @@ class RecordReader:
             if not self._paused or not self._take_up_resumed():
                 return self._decode_next()
 
-    def _decode_next(self) -> Piece | None:
+    def _decode_next(self) -> DecodedBatch | None:
         ready = self._engine.ready
         while ready:
             lease, token, batch = ready[0]
@@ -134,7 +137,7 @@ class RecordReader:
                     self._pop()
                 lease.leader_epoch = last.leader_epoch
                 if len(made):
-                    self._piece = Piece(lease, token, made, last.next_offset)
+                    self._piece = DecodedBatch(lease, token, made, last.next_offset)
                     return self._piece
                 self._give(lease, token, last.next_offset)
         return None

@@ -1,4 +1,4 @@
-"""A consumer's core in its thread, and what both faces ask of it."""
+"""Runs a consumer's engine in its own thread, for both the asyncio and the blocking API."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from barnabas.client.offsets import (
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import LoopThread, RLock, at_fork, held_by_caller, process_id
 
-_all: set[Running] = set()
+_all: set[ConsumerRuntime] = set()
 """Those that run. A forked process keeps its copies for good: even to free one would touch what the
 parent uses."""
 StartOffsets = Mapping[TopicPartition, int | None]
@@ -52,8 +52,8 @@ class RebalanceListener:
         """These are somebody else's already; commits for them are refused."""
 
 
-class Setup(NamedTuple):
-    """What a face was given."""
+class ConsumerSettings(NamedTuple):
+    """The parsed settings of a consumer."""
 
     addresses: Sequence[Address]
     client: ClientConfig
@@ -61,10 +61,12 @@ class Setup(NamedTuple):
     decoder: Decoder | None = None
 
 
-class Running:
-    """One engine on a loop in a thread of its own. Coroutines run there."""
+class ConsumerRuntime:
+    """An engine and its thread. The coroutines of this class run on that thread's loop."""
 
-    def __init__(self, setup: Setup, news: Callable[[], None], listener: Listener) -> None:
+    def __init__(
+        self, setup: ConsumerSettings, news: Callable[[], None], listener: Listener
+    ) -> None:
         """Start. Raises `CannotConnect`."""
         self.thread = LoopThread("barnabas-consumer", lambda: ClientError("the consumer is closed"))
         self._lock = RLock()
@@ -97,7 +99,7 @@ class Running:
                 "this consumer reads nothing: give it topics, or call subscribe() or assign()"
             )
 
-    def ours(self) -> Running:
+    def ours(self) -> ConsumerRuntime:
         """Itself. Raises `ClientError` in a forked process: what was fetched is the parent's."""
         if self.forked:
             raise ClientError(
@@ -110,7 +112,9 @@ class Running:
         with suppress(RuntimeError):  # another thread has closed the consumer
             self.thread.soon(callback)
 
-    async def _open(self, setup: Setup, news: Callable[[], None], listener: Listener) -> Engine:
+    async def _open(
+        self, setup: ConsumerSettings, news: Callable[[], None], listener: Listener
+    ) -> Engine:
         ports = self._ports = open_ports(asyncio.get_running_loop(), background=True)
         engine = Engine(
             ports,

@@ -12,7 +12,7 @@ from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.decoding import Decoder
-from barnabas.client.consumer.running import Setup
+from barnabas.client.consumer.running import ConsumerSettings
 from barnabas.client.producer.settings import CLIENT, named
 from barnabas.serialization.conversion import conversion
 
@@ -49,7 +49,9 @@ def topics_and_config(
     return (patterns[0] if patterns else topics or None), (configs[0] if configs else None)
 
 
-def consumer_settings(config: Mapping[str, object] | None, options: Mapping[str, object]) -> Setup:
+def consumer_settings(
+    config: Mapping[str, object] | None, options: Mapping[str, object]
+) -> ConsumerSettings:
     """What a consumer was given. Raises `ValueError`, for a name that there is not with the nearest."""
     kinds = {_dotted(field.name): field for field in fields(ConsumerConfig)}
     known = (*kinds, *CLIENT, *DESERIALIZERS, "bootstrap.servers")
@@ -68,7 +70,9 @@ def consumer_settings(config: Mapping[str, object] | None, options: Mapping[str,
             if setting.owner == "client":
                 client[setting.field] = parsed
     decoder = Decoder(key, value) if key or value else None
-    return Setup(addresses, ClientConfig(**client), ConsumerConfig(**consumer), decoder=decoder)
+    return ConsumerSettings(
+        addresses, ClientConfig(**client), ConsumerConfig(**consumer), decoder=decoder
+    )
 
 
 def _parsed(name: str, kind: str, value: object) -> object:

@@ -1,9 +1,9 @@
-"""What a consumer may work on, how far it has come, and what it may commit.
+"""The partitions assigned to a consumer, their positions, and what may be committed.
 
-A lease is one partition for as long as it is this consumer's. The core's thread gives and takes
-leases, and moves them; application threads move `handed` and `processed`. Both do so through methods
-that look at `token` and change the position in one step, under a lock of the consumer's. Events
-that go one by one pass a `PositionCursor` instead, which each of these methods shuts first.
+An `AssignedPartition` (a lease, in variable names) lives from assignment to revocation. The engine's
+thread creates, seeks and ends it; application threads advance `handed` and `processed`. Both check
+`token` and change the position in one step, under the consumer's lock. Iteration uses a
+`PositionCursor` instead, which each of these methods stops first.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ UNKNOWN = -1
 
 
 class AssignedPartition:
-    """One partition. Offsets are those of the next record."""
+    """One assigned partition. Every offset is that of the next record."""
 
     __slots__ = (
         "_handed",
@@ -236,7 +236,7 @@ class AssignedPartition:
 
 
 class SubscriptionState:
-    """All partitions of one consumer. `lock`: where two threads use them."""
+    """All partitions of one consumer. Pass `lock` if two threads use them."""
 
     def __init__(self, lock: Exclusive | None = None) -> None:
         self._lock = nullcontext() if lock is None else lock

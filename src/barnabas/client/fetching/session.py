@@ -20,8 +20,8 @@ NO_EPOCH = -1
 _MAX_EPOCH = 0x7FFFFFFF
 
 
-class Mentioned(NamedTuple):
-    """What a request says."""
+class SessionRequest(NamedTuple):
+    """The session fields of one Fetch request, and the partitions that it must list."""
 
     session_id: int
     epoch: int
@@ -51,7 +51,7 @@ class FetchSession:
         asked: Mapping[TopicPartition, int],
         ids: Mapping[str, bytes],
         epochs: Mapping[TopicPartition, int] | None = None,
-    ) -> Mentioned:
+    ) -> SessionRequest:
         """What the next request mentions. `asked`: offsets; `ids`: the topics' ids; `epochs`: the current
         leader epochs."""
         leaders = epochs or {}
@@ -61,7 +61,7 @@ class FetchSession:
         }
         if self.full:
             self._known = now
-            return Mentioned(self._id, self._epoch, list(asked), [])
+            return SessionRequest(self._id, self._epoch, list(asked), [])
         known = self._known
         changed = [name for name, state in now.items() if known.get(name) != state]
         # A topic that was created anew is another one.
@@ -71,7 +71,7 @@ class FetchSession:
             if name not in now or now[name][1] != topic_id
         ]
         self._known = now
-        return Mentioned(self._id, self._epoch, changed, forgotten)
+        return SessionRequest(self._id, self._epoch, changed, forgotten)
 
     def answered(self, code: ErrorCode, session_id: int) -> None:
         """What the node said about the session."""

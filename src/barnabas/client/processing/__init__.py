@@ -1,5 +1,6 @@
-"""Records worked on side by side, in order where it counts: `Consumer.process`.
+"""`Consumer.process`: handles records in parallel and keeps the order of each key.
 
-`lanes` decides what may begin and what may be committed, `gaps` writes the latter down, `failures`
-decides what becomes of a record that failed; all pure. `processor` carries it out.
+`key_scheduler` decides what may start and what may be committed, `completed_ranges` encodes that for
+the commit, and `failures` decides what happens to a failed record; all three are pure. `processor`
+carries the decisions out.
 """

@@ -1,4 +1,4 @@
-"""What is done behind a committed offset, as the metadata of that offset.
+"""Encodes the finished offsets above a committed offset as the metadata of that commit.
 
 A commit says that everything below it is done. Where records are worked on side by side, some
 behind it are done, too; so that a crash does not repeat them, the commit's metadata names them, in
@@ -31,7 +31,7 @@ _MOST_MISSING = 1 << 20
 
 
 class CompletedRanges(NamedTuple):
-    """What is done behind a position: all below `frontier` but what is in `missing`."""
+    """The finished offsets above a position: all below `frontier` except those in `missing`."""
 
     frontier: int
     missing: tuple[int, ...]

@@ -1,11 +1,11 @@
-"""The way into the dead letter topic."""
+"""Writes failed records to the dead letter topic."""
 
 from __future__ import annotations
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.consumer.records import Event
-from barnabas.client.consumer.running import Setup
+from barnabas.client.consumer.running import ConsumerSettings
 from barnabas.client.processing.dead_letters import dead_letter_headers
 from barnabas.client.producer.sender import Sender
 from barnabas.ports import Ports
@@ -17,7 +17,7 @@ MAX_RECORD_BYTES = 100 * 1024 * 1024
 class DlqWriter:
     """A producer of dead letters: idempotent, acks=all."""
 
-    def __init__(self, ports: Ports, setup: Setup, topic: str) -> None:
+    def __init__(self, ports: Ports, setup: ConsumerSettings, topic: str) -> None:
         self._cluster = Cluster(ports, tuple(setup.addresses), setup.client)
         self._topic = topic
         self._group_id = setup.config.group_id

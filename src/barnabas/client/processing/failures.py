@@ -58,21 +58,21 @@ class Retry:
         return self.attempts * (1 + len(self.delays_ms))
 
 
-class Again(NamedTuple):
-    """Try it again after this time."""
+class RetryLater(NamedTuple):
+    """Retry the record after this delay."""
 
     delay_ms: int
 
 
-class Bury(NamedTuple):
-    """Put it into the dead letter topic."""
+class SendToDlq(NamedTuple):
+    """Write the record to the dead letter topic."""
 
 
 class Stop(NamedTuple):
     """There is no dead letter topic: end with the error, so that nothing is lost."""
 
 
-Verdict: TypeAlias = Again | Bury | Stop
+Verdict: TypeAlias = RetryLater | SendToDlq | Stop
 
 
 def judge(
@@ -91,9 +91,9 @@ def judge(
         wanted = False  # the same bytes fail again
     if wanted and attempts < retry.most:
         if isinstance(error, RetryAfter):
-            return Again(max(error.delay_ms, 0))
+            return RetryLater(max(error.delay_ms, 0))
         series, within = divmod(attempts, retry.attempts)
         if within == 0:
-            return Again(retry.delays_ms[series - 1])
-        return Again(backoff_ms(within - 1, retry.backoff_ms, retry.backoff_max_ms, below))
-    return Bury() if dead_letter else Stop()
+            return RetryLater(retry.delays_ms[series - 1])
+        return RetryLater(backoff_ms(within - 1, retry.backoff_ms, retry.backoff_max_ms, below))
+    return SendToDlq() if dead_letter else Stop()

@@ -1,10 +1,9 @@
-"""Which records may be worked on, and what may be committed. Pure: events in, answers out.
+"""Decides which records may start and what may be committed. Pure.
 
-A *lane* is what has to keep an order: a key of a partition, a partition, or nothing. One record of
-a lane is at work or waits for its next attempt, the others of the lane wait behind it. Of each
-partition we know what is not done; a commit names the first of it, and what is done behind that
-(`gaps`). A record is *in flight* from its begin until a commit says that it is done: so much may a
-crash repeat.
+Records that must stay in order form a lane: one key of a partition, or a whole partition. One record of
+a lane runs or waits for a retry; the others queue behind it. A commit holds a partition's first
+unfinished offset and the finished ones above it (`completed_ranges`). A record is in flight from its
+start until a commit covers it; a crash repeats at most those.
 """
 
 from __future__ import annotations
@@ -43,12 +42,12 @@ class Limits(NamedTuple):
     held_bytes: int
 
 
-class Work:
-    """One record on its way."""
+class WorkItem:
+    """One record, from its arrival until it is finished."""
 
     __slots__ = ("attempts", "event", "lane", "part", "running", "size")
 
-    def __init__(self, event: Event, part: Part, lane: Lane) -> None:
+    def __init__(self, event: Event, part: PartitionProgress, lane: Lane) -> None:
         self.event = event
         self.part = part
         self.lane = lane
@@ -57,12 +56,12 @@ class Work:
         self.running = False
         self.size = len(event.key or b"") + len(event.value or b"")
 
-    def __lt__(self, other: Work) -> bool:
+    def __lt__(self, other: WorkItem) -> bool:
         return self.event.offset < other.event.offset
 
 
-class Part:
-    """One partition for as long as it is ours."""
+class PartitionProgress:
+    """The unfinished records of one assigned partition."""
 
     def __init__(self, name: TopicPartition, start: int, known: CompletedRanges) -> None:
         self.name = name
@@ -70,9 +69,9 @@ class Part:
         """Behind what was received."""
         self.known = known
         """What an earlier owner has done already."""
-        self.open: OrderedDict[int, Work] = OrderedDict()
+        self.open: OrderedDict[int, WorkItem] = OrderedDict()
         """What was received and is not done, in the order of offsets."""
-        self.ready: list[Work] = []
+        self.ready: list[WorkItem] = []
         """A heap: the lowest offset begins first, so that commits get on."""
         self.frontier = max(known.frontier, start)
         """Behind the last that was begun; what is done lies below."""
@@ -117,20 +116,20 @@ class Part:
         return position, text
 
 
-Mark: TypeAlias = list[tuple[Part, int]]
+Mark: TypeAlias = list[tuple[PartitionProgress, int]]
 
 
 class KeyScheduler:
-    """All records that one `process` call holds."""
+    """Schedules the records of one `process` call."""
 
     def __init__(self, order: Order, limits: Limits) -> None:
         self._order = order
         self._limits = limits
-        self.parts: dict[TopicPartition, Part] = {}
-        self._turns: deque[Part] = deque()
-        self._lanes: dict[Lane, deque[Work] | None] = {}
+        self.parts: dict[TopicPartition, PartitionProgress] = {}
+        self._turns: deque[PartitionProgress] = deque()
+        self._lanes: dict[Lane, deque[WorkItem] | None] = {}
         """Lanes with a record ahead, and who waits behind it."""
-        self._delayed: list[tuple[int, int, Work]] = []
+        self._delayed: list[tuple[int, int, WorkItem]] = []
         self._number = 0
         self.running = 0
         self.done = 0
@@ -142,10 +141,12 @@ class KeyScheduler:
 
     # -- partitions --
 
-    def begin(self, name: TopicPartition, start: int, known: CompletedRanges = NOTHING) -> Part:
+    def begin(
+        self, name: TopicPartition, start: int, known: CompletedRanges = NOTHING
+    ) -> PartitionProgress:
         """A partition is ours, from `start` on; what was held of it under another lease is gone."""
         self.end(name)
-        part = self.parts[name] = Part(name, start, known)
+        part = self.parts[name] = PartitionProgress(name, start, known)
         self._turns.append(part)
         return part
 
@@ -158,7 +159,7 @@ class KeyScheduler:
             self._turns.remove(part)
             self._forget_waiting(part)
 
-    def end(self, name: TopicPartition) -> list[Work]:
+    def end(self, name: TopicPartition) -> list[WorkItem]:
         """It is gone, whatever of it is at work: that still holds its lane, and counts no more."""
         part = self.parts.pop(name, None)
         if part is None:
@@ -172,7 +173,7 @@ class KeyScheduler:
         part.done = 0
         return list(part.open.values())
 
-    def _forget_waiting(self, part: Part) -> None:
+    def _forget_waiting(self, part: PartitionProgress) -> None:
         """Drop what has not begun, wherever it waits."""
         for lane, followers in list(self._lanes.items()):
             if followers:
@@ -186,19 +187,19 @@ class KeyScheduler:
         for work in (*ready, *late):
             self._free(work)
 
-    def _leave(self, count: int, works: Iterable[Work], part: Part) -> None:
+    def _leave(self, count: int, works: Iterable[WorkItem], part: PartitionProgress) -> None:
         self.waiting -= count
         for work in works:
             if work.part is part:
                 self._weigh(work, -1)
 
-    def _weigh(self, work: Work, sign: int) -> None:
+    def _weigh(self, work: WorkItem, sign: int) -> None:
         self._bytes += sign * work.size
         work.part.nbytes += sign * work.size
 
     # -- records --
 
-    def room(self, part: Part | None = None) -> int:
+    def room(self, part: PartitionProgress | None = None) -> int:
         """How many more records may be received of a partition; None: of one that is new.
 
         Where there are several, one holds at most as much as it leaves free for the others.
@@ -214,7 +215,7 @@ class KeyScheduler:
             return 0
         return max((free - (0 if part is None else len(part.open) - part.running)) // 2, 0)
 
-    def received(self, part: Part, events: Sequence[Event], reached: int) -> None:
+    def received(self, part: PartitionProgress, events: Sequence[Event], reached: int) -> None:
         """Records of a partition in the order of their offsets, and how far it was read."""
         known = part.known
         skip = set(known.missing) if part.reached < known.frontier else None
@@ -222,25 +223,25 @@ class KeyScheduler:
             offset = event.offset
             if skip is not None and offset < known.frontier and offset not in skip:
                 continue  # done before
-            work = Work(event, part, self._lane(part, event))
+            work = WorkItem(event, part, self._lane(part, event))
             part.open[offset] = work
             self.waiting += 1
             self._weigh(work, 1)
             self._offer(work)
         self.passed(part, reached)
 
-    def passed(self, part: Part, reached: int) -> None:
+    def passed(self, part: PartitionProgress, reached: int) -> None:
         """The partition was read up to here; what was not received is not for us."""
         part.reached = max(part.reached, reached)
         if part.known is not NOTHING and part.reached >= part.known.frontier:
             part.known = NOTHING
 
-    def _lane(self, part: Part, event: Event) -> Lane:
+    def _lane(self, part: PartitionProgress, event: Event) -> Lane:
         if self._order == "key":
             return None if event.key is None else (part.name, event.key)
         return (part.name, None) if self._order == "partition" else None
 
-    def _offer(self, work: Work) -> None:
+    def _offer(self, work: WorkItem) -> None:
         lane = work.lane
         if lane is None:
             heappush(work.part.ready, work)
@@ -254,7 +255,7 @@ class KeyScheduler:
             self._lanes[lane] = None
             heappush(work.part.ready, work)
 
-    def _free(self, work: Work) -> None:
+    def _free(self, work: WorkItem) -> None:
         """The first of a lane is out of the way."""
         if work.lane is None:
             return
@@ -269,12 +270,12 @@ class KeyScheduler:
 
     # -- work --
 
-    def start(self, now: int) -> list[Work]:
+    def start(self, now: int) -> list[WorkItem]:
         """What begins now; each has to be told of with `finish` or `again`."""
         while self._delayed and self._delayed[0][0] <= now:
             work = heappop(self._delayed)[2]
             heappush(work.part.ready, work)
-        begun: list[Work] = []
+        begun: list[WorkItem] = []
         idle = 0
         turns = self._turns
         while idle < len(turns) and self._may_start():
@@ -305,7 +306,7 @@ class KeyScheduler:
             return False
         return self.done > 0 and any(part.may_begin for part in self._turns)
 
-    def finish(self, work: Work) -> None:
+    def finish(self, work: WorkItem) -> None:
         """It is done."""
         part = self._ended(work)
         self._weigh(work, -1)
@@ -316,7 +317,7 @@ class KeyScheduler:
             self.done += 1
         self._free(work)
 
-    def again(self, work: Work, due: int) -> None:
+    def again(self, work: WorkItem, due: int) -> None:
         """It failed and is tried again, not before `due` (ms); its lane waits, nothing else does."""
         part = self._ended(work)
         if part.closing:  # whoever is next tries it
@@ -327,7 +328,7 @@ class KeyScheduler:
         self._number += 1
         heappush(self._delayed, (due, self._number, work))
 
-    def _ended(self, work: Work) -> Part:
+    def _ended(self, work: WorkItem) -> PartitionProgress:
         part = work.part
         work.running = False
         part.running -= 1
@@ -340,14 +341,14 @@ class KeyScheduler:
 
     # -- fetching --
 
-    def pause(self, part: Part, paused: bool) -> None:
+    def pause(self, part: PartitionProgress, paused: bool) -> None:
         """The application has paused it, or goes on: what has not begun does not begin."""
         part.paused = paused
 
-    def holds(self) -> list[tuple[Part, bool]]:
+    def holds(self) -> list[tuple[PartitionProgress, bool]]:
         """Partitions to fetch nothing more of for now (True), or again: those without room, until
         half of what they held is gone."""
-        found: list[tuple[Part, bool]] = []
+        found: list[tuple[PartitionProgress, bool]] = []
         if self.partitions < 2:  # what is fetched has a bound, too
             return found
         free = self._limits.held - self.running - self.waiting
@@ -389,7 +390,7 @@ class KeyScheduler:
         return self.starved
 
 
-def count_pairs(part: Part) -> int:
+def count_pairs(part: PartitionProgress) -> int:
     """How many runs of what is not done lie below the frontier."""
     found, before = 0, -2
     for offset in part.open:

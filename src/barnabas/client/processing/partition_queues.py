@@ -1,6 +1,6 @@
-"""What was fetched, in a queue for each partition, so that a full one does not hold up the others.
+"""Fetched batches in one queue per partition, so that a slow partition does not block the others.
 
-Runs in the application's thread, instead of the consumer's `RecordReader`.
+`Consumer.process` uses this in the application's thread, instead of `RecordReader`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.fetching.core import TopicPartition
 
 
-class Taken(NamedTuple):
-    """Records that are in the application's hands now."""
+class TakenRecords(NamedTuple):
+    """Records that were just taken from a partition's queue."""
 
     lease: AssignedPartition
     start: int
@@ -68,7 +68,7 @@ class PartitionQueues:
         """Partitions of which something waits."""
         return list({**self._queues, **self._open})
 
-    def take(self, name: TopicPartition, limit: int) -> Iterator[Taken]:
+    def take(self, name: TopicPartition, limit: int) -> Iterator[TakenRecords]:
         """Up to `limit` records of a partition. Raises `ClientError` for damaged data, each time."""
         assigned = self._engine.leases.held.get(name)
         while limit > 0 and not (assigned is not None and assigned.paused):
@@ -86,7 +86,7 @@ class PartitionQueues:
             if not whole:
                 self._open[name] = piece
             limit -= len(part)
-            yield Taken(lease, start, part.events() if len(part) else [], reached)
+            yield TakenRecords(lease, start, part.events() if len(part) else [], reached)
 
     def _next(self, name: TopicPartition) -> _Open | None:
         queue = self._queues.get(name)

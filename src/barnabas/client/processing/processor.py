@@ -1,7 +1,7 @@
-"""Carries `Consumer.process` out, on the loop of whoever calls it.
+"""Runs `Consumer.process` on the caller's event loop.
 
-fetcher (own thread) -> Intake -> Lanes -> Runner -> judge -> Lanes -> commits (own thread)
-                                                       '-> Burial (dead letter topic)
+Records go from `PartitionQueues` through `KeyScheduler` to a `Runner`. A result goes back to the
+scheduler, and from there to a commit; a record that keeps failing goes to `DlqWriter` first.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Coroutine, Iterable
 from contextlib import suppress
 from typing import Any
 
-from barnabas.client.consumer.running import Running, Setup
+from barnabas.client.consumer.running import ConsumerRuntime, ConsumerSettings
 from barnabas.client.consumer.subscription_state import (
     AssignedPartition,
     CommitRefused,
@@ -22,9 +22,15 @@ from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.processing.completed_ranges import NOTHING, decode
 from barnabas.client.processing.dlq_writer import DlqWriter
-from barnabas.client.processing.failures import Again, Stop, judge
-from barnabas.client.processing.key_scheduler import COMMIT_MS, KeyScheduler, Mark, Part, Work
-from barnabas.client.processing.partition_queues import PartitionQueues, Taken
+from barnabas.client.processing.failures import RetryLater, Stop, judge
+from barnabas.client.processing.key_scheduler import (
+    COMMIT_MS,
+    KeyScheduler,
+    Mark,
+    PartitionProgress,
+    WorkItem,
+)
+from barnabas.client.processing.partition_queues import PartitionQueues, TakenRecords
 from barnabas.client.processing.plan import Plan
 from barnabas.client.processing.runners import runner_for
 from barnabas.client.processing.tracing import traced
@@ -42,7 +48,7 @@ PAUSE_MS = 100
 class Processor:
     """One call of `process`. Methods are for its loop; `wake` and `stop` for any thread."""
 
-    def __init__(self, running: Running, setup: Setup, plan: Plan) -> None:
+    def __init__(self, running: ConsumerRuntime, setup: ConsumerSettings, plan: Plan) -> None:
         """Call it on the loop. Raises `ValueError`."""
         self._running = running
         self._engine = running.engine
@@ -72,7 +78,7 @@ class Processor:
         self._committing: asyncio.Task[None] | None = None
         self._commit_since: int | None = None
         self._commit_not_before = 0
-        self._cut: set[Work] = set()
+        self._cut: set[WorkItem] = set()
         self._over = asyncio.Event()
 
     # -- from any thread --
@@ -150,14 +156,14 @@ class Processor:
         with suppress(ClientError):
             await self._on_core(self._engine.rewind(kept))
 
-    def _cut_off(self, works: list[Work]) -> None:
+    def _cut_off(self, works: list[WorkItem]) -> None:
         recalled = self._recall(works)
         for work in works:
             if work not in recalled:
                 self._cut.add(work)
                 self._runner.cancel(work)
 
-    def _recall(self, works: Iterable[Work]) -> list[Work]:
+    def _recall(self, works: Iterable[WorkItem]) -> list[WorkItem]:
         """What no handler has been given yet, of partitions that are closed, does not begin."""
         recalled = self._runner.recall(set(works))
         for work in recalled:
@@ -259,7 +265,7 @@ class Processor:
         for part, hold in lanes.holds():
             self._spawn(self._on_core(self._engine.hold(self._leases[part.name], hold)))
 
-    def _received(self, name: TopicPartition, taken: Taken) -> None:
+    def _received(self, name: TopicPartition, taken: TakenRecords) -> None:
         part = self._lanes.parts.get(name)
         if part is None or self._leases[name] is not taken.lease or part.reached != taken.start:
             saved = taken.lease.saved
@@ -288,7 +294,7 @@ class Processor:
 
     # -- handlers that have ended --
 
-    def _ended(self, work: Work, error: BaseException | None) -> None:
+    def _ended(self, work: WorkItem, error: BaseException | None) -> None:
         """A handler has returned, or raised."""
         self._news.set()
         if error is None or work.part.gone:
@@ -309,7 +315,7 @@ class Processor:
             below=self._ports.random.below,
         )
         where = f"{work.event.topic}-{work.event.partition} at {work.event.offset}"
-        if isinstance(verdict, Again):
+        if isinstance(verdict, RetryLater):
             _log.info("attempt %d at %s failed: %r", work.attempts, where, error)
             self._lanes.again(work, self._clock.monotonic_ms() + verdict.delay_ms)
         elif isinstance(verdict, Stop):
@@ -320,7 +326,7 @@ class Processor:
             _log.warning("dead letter after attempt %d: %s: %r", work.attempts, where, error)
             self._spawn(self._bury(work, error))
 
-    async def _bury(self, work: Work, error: BaseException) -> None:
+    async def _bury(self, work: WorkItem, error: BaseException) -> None:
         """It counts as done once the dead letter topic has it."""
         assert self._burial is not None
         try:
@@ -332,14 +338,14 @@ class Processor:
             self._done(work)
             self._news.set()
 
-    def _done(self, work: Work) -> None:
+    def _done(self, work: WorkItem) -> None:
         self._lanes.finish(work)
         if self._commit_since is None and self._lanes.done:
             self._commit_since = self._clock.monotonic_ms()
 
     # -- commits --
 
-    def _publish(self, part: Part) -> None:
+    def _publish(self, part: PartitionProgress) -> None:
         """Let the core see what may be committed."""
         lease = self._leases[part.name]
         offset, metadata = part.told()

@@ -10,12 +10,12 @@ from typing import Any, Protocol, TypeAlias, cast
 from barnabas.client.consumer.records import Event
 from barnabas.client.errors import ClientError
 from barnabas.client.handlers import runs_on_loop
-from barnabas.client.processing.key_scheduler import Work
+from barnabas.client.processing.key_scheduler import WorkItem
 from barnabas.host.executor import HostExecutor
 
 Handler: TypeAlias = Callable[[Event], Any]
 SETTLE_S = 1.0
-Ended: TypeAlias = Callable[[Work, BaseException | None], None]
+Ended: TypeAlias = Callable[[WorkItem, BaseException | None], None]
 """Told on the loop when a handler has returned, or with what it raised."""
 
 
@@ -26,13 +26,13 @@ class Runner(Protocol):
         """Make sure that handlers can run at all, so that no record is blamed for it. Raises
         `ClientError`."""
 
-    def start(self, works: Sequence[Work]) -> None:
+    def start(self, works: Sequence[WorkItem]) -> None:
         """Begin; the end of each is told of later."""
 
-    def recall(self, works: Container[Work]) -> list[Work]:
+    def recall(self, works: Container[WorkItem]) -> list[WorkItem]:
         """Take back those of them that no handler has been given yet; they never end."""
 
-    def cancel(self, work: Work) -> None:
+    def cancel(self, work: WorkItem) -> None:
         """Nobody waits for it any more: end it where that can be done."""
 
     async def settle(self) -> None:
@@ -53,34 +53,34 @@ def runner_for(
     if runs_on_loop(handler):
         if processes:
             raise ValueError("an async handler runs on the event loop: leave out processes")
-        return OnLoop(handler, loop, ended)
+        return CoroutineRunner(handler, loop, ended)
     if processes:
-        return InProcesses(handler, loop, processes, ended)
-    return InThreads(handler, loop, concurrency, ended)
+        return ProcessRunner(handler, loop, processes, ended)
+    return ThreadRunner(handler, loop, concurrency, ended)
 
 
-class OnLoop:
-    """Coroutines, each a task."""
+class CoroutineRunner:
+    """Runs each call of a coroutine function as a task."""
 
     def __init__(self, handler: Handler, loop: asyncio.AbstractEventLoop, ended: Ended) -> None:
         self._handler = cast(Callable[[Event], Awaitable[object]], handler)
         self._loop = loop
         self._ended = ended
-        self._tasks: dict[Work, asyncio.Task[None]] = {}
+        self._tasks: dict[WorkItem, asyncio.Task[None]] = {}
 
     async def open(self) -> None:
         """Nothing can go wrong."""
 
-    def start(self, works: Sequence[Work]) -> None:
+    def start(self, works: Sequence[WorkItem]) -> None:
         """See `Runner`."""
         for work in works:
             self._tasks[work] = self._loop.create_task(self._run(work))
 
-    def recall(self, _works: Container[Work]) -> list[Work]:
+    def recall(self, _works: Container[WorkItem]) -> list[WorkItem]:
         """All have their tasks."""
         return []
 
-    async def _run(self, work: Work) -> None:
+    async def _run(self, work: WorkItem) -> None:
         error: BaseException | None = None
         try:
             await self._handler(work.event)
@@ -89,7 +89,7 @@ class OnLoop:
         if self._tasks.pop(work, None) is not None:
             self._ended(work, error)
 
-    def cancel(self, work: Work) -> None:
+    def cancel(self, work: WorkItem) -> None:
         """Cancel the task. It ends as a failure, which is told like any other."""
         task = self._tasks.get(work)
         if task is not None and not task.cancel():
@@ -107,8 +107,8 @@ class OnLoop:
         self._tasks.clear()
 
 
-class InThreads:
-    """Functions that block, in as many threads as may be at work."""
+class ThreadRunner:
+    """Runs a blocking function in a pool of threads."""
 
     def __init__(
         self, handler: Handler, loop: asyncio.AbstractEventLoop, threads: int, ended: Ended
@@ -120,22 +120,22 @@ class InThreads:
     async def open(self) -> None:
         """Nothing can go wrong."""
 
-    def start(self, works: Sequence[Work]) -> None:
+    def start(self, works: Sequence[WorkItem]) -> None:
         """See `Runner`."""
         for work in works:
             self._threads.submit(partial(self._handler, work.event), self._teller(work))
 
-    def _teller(self, work: Work) -> Callable[[object, BaseException | None], None]:
+    def _teller(self, work: WorkItem) -> Callable[[object, BaseException | None], None]:
         def done(_result: object, error: BaseException | None) -> None:
             self._ended(work, error)
 
         return done
 
-    def recall(self, _works: Container[Work]) -> list[Work]:
+    def recall(self, _works: Container[WorkItem]) -> list[WorkItem]:
         """There is a thread for each."""
         return []
 
-    def cancel(self, work: Work) -> None:
+    def cancel(self, work: WorkItem) -> None:
         """A thread cannot be ended."""
 
     async def settle(self) -> None:
@@ -146,9 +146,10 @@ class InThreads:
         self._threads.close(wait=self._threads.unfinished == 0)
 
 
-class InProcesses:
-    """Functions that burn time, in processes; handler and errors are pickled, records go over in
-    chunks."""
+class ProcessRunner:
+    """Runs a CPU-bound function in processes. The handler and its errors are pickled; records are sent in
+    chunks.
+    """
 
     def __init__(
         self, handler: Handler, loop: asyncio.AbstractEventLoop, processes: int, ended: Ended
@@ -168,15 +169,15 @@ class InProcesses:
                 f"be imported, and a script has to begin its work below __main__ ({error!r})"
             ) from error
 
-    def start(self, works: Sequence[Work]) -> None:
+    def start(self, works: Sequence[WorkItem]) -> None:
         """See `Runner`."""
         self._pool.submit(self._job(work, tuple(work.event), work.size) for work in works)
 
-    def recall(self, works: Container[Work]) -> list[Work]:
+    def recall(self, works: Container[WorkItem]) -> list[WorkItem]:
         """See `Runner`."""
         return self._pool.withdraw(works)
 
-    def cancel(self, work: Work) -> None:
+    def cancel(self, work: WorkItem) -> None:
         """It ends with the pool, or by itself."""
 
     async def settle(self) -> None:

@@ -1,1 +1,3 @@
-"""The producer: a pure core (accumulator, partitioners, sequences, transactions) on a loop, and two faces for applications."""
+"""The producer: a pure core (accumulator, partitioners, sequences, transactions), a sender on an event
+loop, and an asyncio and a blocking API.
+"""

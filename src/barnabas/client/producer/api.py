@@ -11,7 +11,7 @@ from typing import Any
 from barnabas.client.cluster import OTHER_LOOP, Cluster
 from barnabas.client.errors import BufferFull, RecordTooLarge
 from barnabas.client.offsets import GroupMetadata, Offsets, group_of
-from barnabas.client.producer.arguments import Configured, K, V
+from barnabas.client.producer.arguments import K, ProducerBase, V
 from barnabas.client.producer.deliveries import NOWHERE, Deliveries, Delivery
 from barnabas.client.producer.encoding import Encoding, Raw
 from barnabas.client.producer.sender import Sender
@@ -32,7 +32,7 @@ from barnabas.records.record import Headers
 _running_loop = asyncio._get_running_loop
 
 
-class Producer(Configured[K, V]):
+class Producer(ProducerBase[K, V]):
     """Sends records to a Kafka cluster.
 
         async with Producer(bootstrap_servers="localhost:9092") as producer:

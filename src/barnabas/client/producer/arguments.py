@@ -1,4 +1,4 @@
-"""The constructor that both faces of the producer share, and the types that follow from it."""
+"""The constructor and type parameters that the asyncio and the blocking producer share."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ else:
     V = TypeVar("V")
 
 
-class Configured(Generic[K, V]):
+class ProducerBase(Generic[K, V]):
     """A producer of keys K and values V: bytes, unless there are serializers."""
 
     @overload
     def __init__(
-        self: Configured[K, V],
+        self: ProducerBase[K, V],
         config: Mapping[str, object] | None = None,
         /,
         *,
@@ -37,7 +37,7 @@ class Configured(Generic[K, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: Configured[Buffer, V],
+        self: ProducerBase[Buffer, V],
         config: Mapping[str, object] | None = None,
         /,
         *,
@@ -46,7 +46,7 @@ class Configured(Generic[K, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: Configured[K, Buffer],
+        self: ProducerBase[K, Buffer],
         config: Mapping[str, object] | None = None,
         /,
         *,

@@ -1,4 +1,4 @@
-"""Records whose topic is not known yet. They count against `buffer.memory` like all others."""
+"""Records that wait for the metadata of their topic. They count against `buffer.memory`."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from barnabas.client.producer.rows import OWN_TIME, record_size
 from barnabas.records.record import Headers
 
 
-class Parked(NamedTuple):
-    """A record, and who asks for it."""
+class PendingRecord(NamedTuple):
+    """A record that is not in a batch yet, and its delivery."""
 
     delivery: Delivery
     partition: int | None
@@ -25,10 +25,10 @@ class Parked(NamedTuple):
 
 
 class AwaitingMetadata:
-    """Keeps records per topic, in order, until the topic is known or asking for it failed.
+    """Keeps records per topic, in order, until the topic's metadata arrives or the lookup fails.
 
-    Meanwhile their batch is a place that stands for all of the topic: who waits for it hears when
-    they have got a batch of their own, or of the error.
+    Meanwhile their deliveries point to a placeholder batch, which finishes when they have a real batch
+    or an error.
     """
 
     def __init__(
@@ -41,13 +41,13 @@ class AwaitingMetadata:
         self._records = records
         self._failed = failed
         self._refuse = refuse
-        self._places: dict[str, tuple[Batch, list[Parked]]] = {}
+        self._places: dict[str, tuple[Batch, list[PendingRecord]]] = {}
 
     def places(self) -> list[Batch]:
         """What stands for each topic's records."""
         return [place for place, _ in self._places.values()]
 
-    def park(self, topic: str, record: Parked) -> bool:
+    def park(self, topic: str, record: PendingRecord) -> bool:
         """Keep a record; whether it is the first of its topic."""
         found = self._places.get(topic)
         first = found is None
@@ -71,7 +71,7 @@ class AwaitingMetadata:
             place.finish(None)
         return place is not None
 
-    def place(self, topic: str, record: Parked, now: int, own_time: bool) -> None:
+    def place(self, topic: str, record: PendingRecord, now: int, own_time: bool) -> None:
         """A record of a known topic goes to its batch. Raises as `Accumulator.append`."""
         delivery, partition, key, value, stamp, headers = record
         try:
@@ -99,5 +99,5 @@ class AwaitingMetadata:
             self.fail(topic, error)
 
 
-def _size(record: Parked) -> int:
+def _size(record: PendingRecord) -> int:
     return record_size(record.key, record.value, record.headers) + OWN_TIME

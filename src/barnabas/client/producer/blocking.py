@@ -11,13 +11,13 @@ from typing import Any
 from barnabas.client.errors import ClientError
 from barnabas.client.offsets import GroupMetadata, Offsets, group_of
 from barnabas.client.producer.api import transactions_of
-from barnabas.client.producer.arguments import Configured, K, V
+from barnabas.client.producer.arguments import K, ProducerBase, V
 from barnabas.client.producer.blocking_engine import (
     BlockingDeliveries,
     BlockingDelivery,
     Engine,
-    Many,
-    One,
+    SendRecord,
+    SendRecords,
 )
 from barnabas.client.producer.rows import record_size
 from barnabas.client.producer.sender import Sender
@@ -41,7 +41,7 @@ _inherited: list[Engine] = []
 """What a forked process must leave alone: even to free it would touch what the parent uses."""
 
 
-class Producer(Configured[K, V]):
+class Producer(ProducerBase[K, V]):
     """Sends records to a Kafka cluster; for programs without asyncio, and for many threads at once.
 
         with Producer(bootstrap_servers="localhost:9092") as producer:
@@ -157,7 +157,9 @@ class Producer(Configured[K, V]):
             engine.wait_for_room(self._settings.producer.max_block_ms)
         delivery = BlockingDelivery(engine)
         size = record_size(name, content, kept)
-        engine.put_record(One(delivery, topic, partition, name, content, timestamp_ms, kept, size))
+        engine.put_record(
+            SendRecord(delivery, topic, partition, name, content, timestamp_ms, kept, size)
+        )
         if engine.exiting and not engine.in_callback:
             engine.run(Sender.flush)
         return delivery
@@ -212,7 +214,7 @@ class Producer(Configured[K, V]):
         engine = self._running()
         engine.check_caller()
         check_topic(topic)
-        many = Many(columns, topic, values, options, BlockingDeliveries(engine), Latch())
+        many = SendRecords(columns, topic, values, options, BlockingDeliveries(engine), Latch())
         engine.put(many)
         many.latch.wait()
         if engine.exiting:

@@ -91,8 +91,8 @@ class BlockingDeliveries(Deliveries):
         return super().result()
 
 
-class One(NamedTuple):
-    """A record for the sender."""
+class SendRecord(NamedTuple):
+    """Queue item: one call of `send`."""
 
     delivery: BlockingDelivery
     topic: str
@@ -104,8 +104,8 @@ class One(NamedTuple):
     size: int
 
 
-class Many(NamedTuple):
-    """A call of `send_many` or `send_columns`."""
+class SendRecords(NamedTuple):
+    """Queue item: one call of `send_many` or `send_columns`."""
 
     columns: bool
     topic: str
@@ -123,20 +123,20 @@ class _Watch(NamedTuple):
     heard: bool
 
 
-class Work(NamedTuple):
-    """Something that comes behind all records before it, and that somebody waits for."""
+class RunCall(NamedTuple):
+    """Queue item: a call, such as `flush`, that starts after all earlier records."""
 
     begin: Callable[[Sender], Coroutine[Any, Any, None]]
     latch: Latch
 
 
-class Room(NamedTuple):
-    """Somebody waits for memory."""
+class AwaitCapacity(NamedTuple):
+    """Queue item: a caller waits for buffer memory."""
 
     latch: Latch
 
 
-Item: TypeAlias = One | Many | _Watch | Work | Room
+Item: TypeAlias = SendRecord | SendRecords | _Watch | RunCall | AwaitCapacity
 
 
 class Engine:
@@ -216,7 +216,7 @@ class Engine:
 
         Once the producer is closed it fails at once.
         """
-        record = type(item) is One  # then the producer has just checked the process
+        record = type(item) is SendRecord  # then the producer has just checked the process
         if not record:
             self._check_process()
         self._queue.append(item)
@@ -242,7 +242,7 @@ class Engine:
         """Whether the caller is on the producer's own thread."""
         return self._thread.is_current
 
-    def put_record(self, item: One) -> None:
+    def put_record(self, item: SendRecord) -> None:
         """Queue a record; its bytes count until the sender has it."""
         with self._lock:
             self._queued_bytes += item.size
@@ -253,7 +253,7 @@ class Engine:
         and on the producer's own thread, which can't wait for itself."""
         latch = Latch()
         if not self._thread.is_current:
-            self.put(Room(latch))
+            self.put(AwaitCapacity(latch))
             if latch.wait(timeout_ms / 1000):
                 return
         raise BufferFull(f"buffer.memory was used up for {timeout_ms / 1000:g} s")
@@ -267,7 +267,7 @@ class Engine:
         """Do something behind all that was queued before, and wait for it."""
         self.check_caller()
         latch = Latch()
-        self.put(Work(begin, latch))
+        self.put(RunCall(begin, latch))
         latch.wait()
 
     def wait(self, pieces: Sequence[Piece], timeout: float | None) -> bool:
@@ -310,23 +310,23 @@ class Engine:
                 self._news.clear()
 
     async def _handle(self, item: Item) -> None:
-        if isinstance(item, One):
+        if isinstance(item, SendRecord):
             while not self._move(item):
                 await self._sender.room()
-        elif isinstance(item, Many):
+        elif isinstance(item, SendRecords):
             take = self._sender.send_columns if item.columns else self._sender.send_many
             await take(item.topic, item.values, into=item.deliveries, **item.options)
             item.latch.set()
         elif isinstance(item, _Watch):
             Delivery.watch(item.delivery, item.callback, heard=item.heard)
-        elif isinstance(item, Room):
+        elif isinstance(item, AwaitCapacity):
             await self._sender.room()
             item.latch.set()
         else:
             self._spawn(self._work(item))
             await self._ports.clock.sleep(0)  # it begins before more is taken
 
-    def _move(self, item: One) -> bool:
+    def _move(self, item: SendRecord) -> bool:
         """Hand a record to the sender; False when there is no memory."""
         delivery, topic, partition, key, value, timestamp, headers, size = item
         try:
@@ -347,7 +347,7 @@ class Engine:
         self._taken_bytes += size
         return True
 
-    async def _work(self, item: Work) -> None:
+    async def _work(self, item: RunCall) -> None:
         error: BaseException | None = None
         try:
             await item.begin(self._sender)
@@ -370,7 +370,7 @@ class Engine:
             self._fail(item, error)
 
     def _fail(self, item: Item, error: Exception) -> None:
-        if isinstance(item, One):
+        if isinstance(item, SendRecord):
             item.delivery.batch = refused(item.topic, error)
             self._taken_bytes += item.size
         elif isinstance(item, _Watch):

@@ -1,4 +1,4 @@
-"""Full batches of some size are compressed beside the event loop, which takes more records meanwhile."""
+"""Compresses large batches in threads, so that the event loop can take more records meanwhile."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PACKED_BYTES: Final = 32 * 1024
 
 
 class BackgroundCompression:
-    """`ended` is called once for all that ended since the last turn of the loop."""
+    """Runs the compression jobs. `ended` is called once per loop iteration in which some finished."""
 
     def __init__(
         self, executor: Executor, clock: Clock, config: ProducerConfig, ended: Callable[[], None]

@@ -213,8 +213,8 @@ _MOST_UNHEARD: Final = 1_000
 """Failed batches that are kept until somebody asks, at most."""
 
 
-class Failures:
-    """Batches that were lost, until somebody hears of them."""
+class UnreportedFailures:
+    """Failed batches, kept until `flush` reports those whose result nobody has looked at."""
 
     def __init__(self) -> None:
         self._batches: list[Batch] = []

@@ -21,7 +21,7 @@ PILE_RECORDS: Final = 256
 """So many are sorted at the latest, or as many as could fill a batch."""
 
 
-class _Pile:
+class _PendingKeys:
     """Records of one topic, as columns. `place` stands for their batches until they have some."""
 
     __slots__ = ("deliveries", "headers", "keys", "nbytes", "place", "stamps", "values")
@@ -52,7 +52,7 @@ class KeyHashing:
         self._largest = config.max_request_size
         self._now = now
         self._wanted_until_ms = 0
-        self.piles: dict[str, _Pile] = {}
+        self.piles: dict[str, _PendingKeys] = {}
 
     def wait_ms(self, now: int, wait: int | None) -> int | None:
         """When to look next, where batches allow to `wait` so long (None: for ever): soon enough for
@@ -82,7 +82,7 @@ class KeyHashing:
             self._wanted_until_ms = now + self._linger_ms
             if self._wanted_until_ms < records.next_look_ms:
                 return False
-            pile = self.piles[topic] = _Pile(topic, now)
+            pile = self.piles[topic] = _PendingKeys(topic, now)
         delivery.batch = pile.place
         pile.deliveries.append(delivery)
         pile.keys.append(key)

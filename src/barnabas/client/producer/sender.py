@@ -1,4 +1,4 @@
-"""The producer's hands: carries out what `ProducerCore` decides, on one event loop."""
+"""Sends the batches that `ProducerCore` releases, on one event loop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from barnabas.client.connection import Connection
 from barnabas.client.errors import ClientError
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.accumulator import NEVER
-from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, Parked
+from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, PendingRecord
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.calls import ask_identity
 from barnabas.client.producer.columns import as_arrays, cut, headers_of, known, lists_as_arrays
@@ -25,7 +25,7 @@ from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.deliveries import (
     Deliveries,
     Delivery,
-    Failures,
+    UnreportedFailures,
     all_settled,
     wake,
 )
@@ -79,9 +79,10 @@ class Sender:
         self._unsent: dict[int, list[list[Batch]]] = {}
         self._parking = AwaitingMetadata(self._records, self._fails, self.refuse)
         self._sorting = KeyHashing(self._records, self._config, self._clock.monotonic_ms)
-        self._failures = Failures()
+        self._failures = UnreportedFailures()
         self._fatal: Exception | None = None
         self._closed = False
+        self._warned_of_seconds = False
         self._cluster_id: str | None = None
         self._topic_ids: dict[str, bytes] = {}
         self._unanswered: dict[int, Connection] = {}
@@ -188,7 +189,7 @@ class Sender:
                 sorting.sort(topic)
             batch = records.add(topic, partition, key, value, stamp, headers, own_time)
             if batch is None:
-                record = Parked(delivery, partition, key, value, stamp, headers)
+                record = PendingRecord(delivery, partition, key, value, stamp, headers)
                 self._without_batch(topic, record, own_time)
             else:
                 delivery.index = batch.count - 1
@@ -197,7 +198,7 @@ class Sender:
             self._look()
         return delivery
 
-    def _without_batch(self, topic: str, record: Parked, own_time: bool) -> None:
+    def _without_batch(self, topic: str, record: PendingRecord, own_time: bool) -> None:
         """No open batch takes it: it begins one, or waits for its topic."""
         if self._records.knows(topic, record.partition):
             self._parking.place(topic, record, self._clock.monotonic_ms(), own_time)
@@ -369,6 +370,14 @@ class Sender:
 
     def _settled(self, batch: Batch) -> None:
         """The fate of a batch is known."""
+        if not self._warned_of_seconds and batch.runs and 10**8 <= batch.runs[0][1] < 10**10:
+            self._warned_of_seconds = True
+            _log.warning(
+                "%s: timestamp %d is in 1970. Timestamps are milliseconds, not seconds; retention may "
+                "delete these records at once",
+                batch.topic,
+                batch.runs[0][1],
+            )
         if self.on_batch is not None:
             self.on_batch(batch)
             batch.heard = True

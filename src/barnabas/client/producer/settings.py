@@ -182,7 +182,7 @@ def named(
     config: Mapping[str, object] | None,
     options: Mapping[str, object],
     known: Iterable[str],
-    beside: unsupported_configs.Elsewhere,
+    beside: unsupported_configs.UnsupportedConfigs,
 ) -> dict[str, object]:
     """All settings under Kafka's names, without those that ask for nothing here.
 

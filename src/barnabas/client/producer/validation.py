@@ -1,4 +1,4 @@
-"""What callers of a producer give, checked and made what records keep."""
+"""Checks and normalises the arguments of `send`: topic, partition, timestamp, bytes and headers."""
 
 from __future__ import annotations
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from barnabas.client.consumer.records import Event
 from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges
-from barnabas.client.processing.key_scheduler import KeyScheduler, Limits, Order, Part, Work
+from barnabas.client.processing.key_scheduler import (
+    KeyScheduler,
+    Limits,
+    Order,
+    PartitionProgress,
+    WorkItem,
+)
 
 NAME = ("t", 0)
 
@@ -27,17 +33,17 @@ class Desk:
         held_bytes: int = 1 << 20,
     ) -> None:
         self.lanes = KeyScheduler(order, Limits(concurrency, in_flight, held, held_bytes))
-        self.at_work: dict[int, Work] = {}
+        self.at_work: dict[int, WorkItem] = {}
 
     def begin(
         self, keys: str, *, start: int = 0, partition: int = 0, known: CompletedRanges = NOTHING
-    ) -> Part:
+    ) -> PartitionProgress:
         """A partition of ours, with a record for each letter; a dot is one without a key."""
         part = self.lanes.begin(("t", partition), start, known)
         self.receive(part, keys)
         return part
 
-    def receive(self, part: Part, keys: str) -> None:
+    def receive(self, part: PartitionProgress, keys: str) -> None:
         """More records of it."""
         start = part.reached
         events = [

@@ -7,11 +7,11 @@ import pickle
 import pytest
 
 from barnabas.client.processing.failures import (
-    Again,
-    Bury,
     Reject,
     Retry,
     RetryAfter,
+    RetryLater,
+    SendToDlq,
     Stop,
     Verdict,
     judge,
@@ -30,18 +30,24 @@ def verdict(
 def test_pauses_double_up_to_a_bound() -> None:
     retry = Retry(attempts=6, backoff_ms=100, backoff_max_ms=500)
     found = [verdict(retry, attempt) for attempt in range(1, 6)]
-    assert found == [Again(100), Again(200), Again(400), Again(500), Again(500)]
+    assert found == [
+        RetryLater(100),
+        RetryLater(200),
+        RetryLater(400),
+        RetryLater(500),
+        RetryLater(500),
+    ]
 
 
 def test_pauses_are_spread() -> None:
     retry = Retry(attempts=2, backoff_ms=100)
     least = judge(retry, 1, ERROR, dead_letter=True, below=lambda _n: 0)
     most = judge(retry, 1, ERROR, dead_letter=True, below=lambda n: n - 1)
-    assert (least, most) == (Again(80), Again(120))
+    assert (least, most) == (RetryLater(80), RetryLater(120))
 
 
 def test_after_the_last_attempt_it_is_a_dead_letter() -> None:
-    assert verdict(Retry(attempts=3), 3) == Bury()
+    assert verdict(Retry(attempts=3), 3) == SendToDlq()
 
 
 def test_without_a_dead_letter_topic_all_stops() -> None:
@@ -52,30 +58,30 @@ def test_a_delay_comes_behind_a_series_and_another_series_behind_the_delay() -> 
     retry = Retry(attempts=2, backoff_ms=100, delays_ms=(60_000, 600_000))
     found = [verdict(retry, attempt) for attempt in range(1, 7)]
     assert found == [
-        Again(100),
-        Again(60_000),
-        Again(100),
-        Again(600_000),
-        Again(100),
-        Bury(),
+        RetryLater(100),
+        RetryLater(60_000),
+        RetryLater(100),
+        RetryLater(600_000),
+        RetryLater(100),
+        SendToDlq(),
     ]
 
 
 def test_a_rejected_record_is_not_tried_again() -> None:
-    assert verdict(Retry(), 1, Reject("no")) == Bury()
+    assert verdict(Retry(), 1, Reject("no")) == SendToDlq()
     assert verdict(Retry(), 1, Reject("no"), dead_letter=False) == Stop()
 
 
 def test_only_what_may_pass_is_tried_again() -> None:
     retry = Retry(backoff_ms=100, only=(OSError,))
-    assert verdict(retry, 1) == Bury()
-    assert verdict(retry, 1, ConnectionError()) == Again(100)
+    assert verdict(retry, 1) == SendToDlq()
+    assert verdict(retry, 1, ConnectionError()) == RetryLater(100)
 
 
 def test_a_handler_says_when() -> None:
     retry = Retry(attempts=2, only=())
-    assert verdict(retry, 1, RetryAfter(7_000)) == Again(7_000)
-    assert verdict(retry, 2, RetryAfter(7_000)) == Bury()
+    assert verdict(retry, 1, RetryAfter(7_000)) == RetryLater(7_000)
+    assert verdict(retry, 2, RetryAfter(7_000)) == SendToDlq()
 
 
 def test_a_handler_that_asks_to_exit_stops_all() -> None:
@@ -97,7 +103,7 @@ def test_an_error_that_says_when_has_a_text_and_survives_a_process() -> None:
 
 def test_one_kind_of_exception_need_not_be_a_tuple() -> None:
     retry = Retry(only=ValueError, backoff_ms=100)
-    assert verdict(retry, 1, ValueError()) == Again(100)
-    assert verdict(retry, 1, KeyError()) == Bury()
+    assert verdict(retry, 1, ValueError()) == RetryLater(100)
+    assert verdict(retry, 1, KeyError()) == SendToDlq()
     with pytest.raises(TypeError, match="only: exceptions"):
         Retry(only=3)  # type: ignore[arg-type]
