@@ -12,13 +12,15 @@ from typing import TypeVar
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
-from barnabas.client.errors import ConnectionLost, error_code, only
+from barnabas.client.errors import ClientError, ConnectionLost, error_code, only
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import by_topic
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
+from barnabas.wire.messages.metadata_request import MetadataRequest
+from barnabas.wire.messages.metadata_response import MetadataResponse
 from barnabas.wire.messages.offset_commit_request import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -85,6 +87,15 @@ class Coordinator:
         if self._waiting is None or self._waiting.closed:
             self._waiting = await self._open()
         return self._waiting
+
+    async def answers(self) -> bool:
+        """Whether it answers a harmless request. A connection that was closed is opened again."""
+        try:
+            connection = self.connection or await self.find()
+            await connection.request(MetadataRequest(topics=[]), MetadataResponse)
+        except (ClientError, KafkaError):
+            return False
+        return True
 
     def forget(self) -> None:
         """It is not there any more."""

@@ -43,6 +43,7 @@ from barnabas.wire.message import Message
 
 Core = ClassicMember | ConsumerMember
 CoreT = TypeVar("CoreT", bound=JoinSyncMember | ConsumerMember)
+PROBE_MS = 3_000
 _PART_OF_LIFE = frozenset({ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
 
 
@@ -81,6 +82,7 @@ class MemberShell(ABC, Generic[CoreT]):
         self._coordinator = coordinator
         self._events: deque[Event] = deque()
         self._stepping = False
+        self._held = 0
         self._timer: Timer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -183,6 +185,17 @@ class MemberShell(ABC, Generic[CoreT]):
             self.feed(Failed(effect.token))
         else:
             self._send_over(connection, effect)
+            await self._probe_while_held(connection, effect.token)
+
+    async def _probe_while_held(self, held: Connection, token: int) -> None:
+        """A held request may take minutes, and a machine that loses power closes no connection."""
+        self._held = token
+        while True:
+            await self._clock.sleep(PROBE_MS)
+            if self._held != token or held.closed or not held.outstanding:
+                return
+            if not await self._coordinator.answers():
+                held.close()
 
     def _send_over(self, connection: Connection, effect: Send) -> None:
         def told(response: Message | None, error: Exception | None) -> None:
