@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from types import TracebackType
@@ -18,6 +17,7 @@ from barnabas.client.consumer.running import (
     END,
     ConsumerRuntime,
     StartOffsets,
+    TopicPattern,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.consumer.unpacking import use_arrays
@@ -312,7 +312,7 @@ class Consumer(ConsumerBase[K, V]):
 
     # -- partitions --
 
-    async def subscribe(self, topics: Iterable[str] | re.Pattern[str]) -> None:
+    async def subscribe(self, topics: Iterable[str] | TopicPattern) -> None:
         """Take part in the group for these topics, or for all that match; instead of what was
         subscribed to. Needs `group_id`. Raises `ClientError`."""
         await self._run(self._core().subscribe(topics))

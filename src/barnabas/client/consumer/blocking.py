@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import re
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from types import TracebackType
 from typing import Any, TypeVar
@@ -18,6 +17,7 @@ from barnabas.client.consumer.running import (
     END,
     ConsumerRuntime,
     StartOffsets,
+    TopicPattern,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.consumer.unpacking import use_arrays
@@ -298,7 +298,7 @@ class Consumer(ConsumerBase[K, V]):
 
     # -- partitions --
 
-    def subscribe(self, topics: Iterable[str] | re.Pattern[str]) -> None:
+    def subscribe(self, topics: Iterable[str] | TopicPattern) -> None:
         """Take part in the group for these topics, or for all that match; instead of what was
         subscribed to. Raises `ValueError` without a group, `ClientError`."""
         self._call(self._core().subscribe(topics))

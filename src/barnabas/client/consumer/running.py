@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from barnabas.client.cluster import Address
 from barnabas.client.config import ClientConfig
@@ -32,6 +32,14 @@ _all: set[ConsumerRuntime] = set()
 """Those that run. A forked process keeps its copies for good: even to free one would touch what the
 parent uses."""
 StartOffsets = Mapping[TopicPartition, int | None]
+
+
+@runtime_checkable
+class TopicPattern(Protocol):
+    """A compiled regular expression, of `re` or of a library like it."""
+
+    def fullmatch(self, name: str, /) -> object:
+        """None unless the whole name matches."""
 
 
 class RebalanceListener:
@@ -170,11 +178,11 @@ class ConsumerRuntime:
         assert self._ports is not None
         return self._ports
 
-    async def subscribe(self, what: Iterable[str] | re.Pattern[str]) -> None:
+    async def subscribe(self, what: Iterable[str] | TopicPattern) -> None:
         """See `Consumer.subscribe`. One name may come alone."""
         if self.engine.config.group_id is None:
             raise ValueError("a subscription needs a group.id; use assign without one")
-        if isinstance(what, re.Pattern):
+        if isinstance(what, TopicPattern):
             pattern = what
             await self.engine.subscribe((), lambda name: pattern.fullmatch(name) is not None)
         else:

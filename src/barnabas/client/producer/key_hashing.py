@@ -37,10 +37,10 @@ class _PendingKeys:
 
 
 class KeyHashing:
-    """The piles of a producer; `now` tells monotonic milliseconds.
+    """Holds records per topic until their keys are hashed. `now` returns monotonic milliseconds.
 
-    Whoever looks at batches calls `sort_all` before, and does so at `Accumulator.next_look_ms` at the
-    latest. Whoever adds records in another way calls `sort` before.
+    Call `sort_all` before draining batches, at `Accumulator.next_look_ms` at the latest. Call `sort`
+    before adding records to the topic in any other way.
     """
 
     def __init__(
