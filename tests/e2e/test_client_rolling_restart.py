@@ -18,7 +18,7 @@ def roll(cluster, clean):
 @pytest.mark.parametrize(
     ("protocol", "clean"),
     [
-        ("classic", True),
+        pytest.param("classic", True, marks=pytest.mark.soak),
         pytest.param("consumer", True, marks=pytest.mark.soak),
         pytest.param("classic", False, marks=pytest.mark.soak),
     ],
