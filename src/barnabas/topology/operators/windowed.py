@@ -70,13 +70,13 @@ class _WindowState:
     def advance(self, time: int) -> None:
         """Move stream time forward."""
         self.clock.time = time
-        if time - self.lag >= self.earliest:
+        if time - self.lag >= self.earliest.time:
             self.emit_closed()
 
     def emit_closed(self) -> None:
         """Forward the final result of each window that has closed, in order of time."""
         bound, store = self.clock.time - self.lag, self.store
-        if bound < self.earliest:
+        if bound < self.earliest.time:
             return
         store.cache.flush()
         start, self.earliest.time = self._emitted.time + 1, FOREVER
