@@ -81,38 +81,35 @@ class LastReader(Noting):
     async def read_all(self, topic: str) -> None:
         """T6: within a bound the last stable offset is the end."""
         for number in range(self.run.topics[topic]):
-            while (ends := await self._ends(topic, number)) is None or ends[0] != ends[1]:
-                await self.pause(200)
-            topic_id = await self.topic_id(topic)
-            assert topic_id is not None
-            offset = 0
-            while offset < ends[0]:
-                part = FetchPartition(number, fetch_offset=offset, partition_max_bytes=5_000)
-                request = FetchRequest(
-                    max_wait_ms=100,
-                    min_bytes=1,
-                    isolation_level=1,
-                    session_epoch=-1,
-                    topics=[FetchTopic(topic, topic_id, [part])],
-                )
-                answer = (await self.ask(request, FetchResponse)).responses[0].partitions[0]
-                data = answer.records or b""
-                gone = {
-                    (each.producer_id, each.first_offset)
-                    for each in answer.aborted_transactions or ()
-                }
-                records = committed(data, gone, offset)
-                self.note(
-                    Consumed(
-                        self.name,
-                        self.now(),
-                        topic,
-                        number,
-                        tuple(records),
-                        isolation=Isolation.COMMITTED,
-                    )
-                )
-                offset = max((h.next_offset for _, h in iter_batches(data)), default=ends[0])
+            await self.read_partition(topic, number)
+
+    async def read_partition(self, topic: str, number: int) -> None:
+        """All of one partition; a read that is broken off notes nothing."""
+        while (ends := await self._ends(topic, number)) is None or ends[0] != ends[1]:
+            await self.pause(200)
+        while (topic_id := await self.topic_id(topic)) is None:
+            await self.pause(200)
+        offset, records = 0, []
+        while offset < ends[0]:
+            part = FetchPartition(number, fetch_offset=offset, partition_max_bytes=5_000)
+            request = FetchRequest(
+                max_wait_ms=100,
+                min_bytes=1,
+                isolation_level=1,
+                session_epoch=-1,
+                topics=[FetchTopic(topic, topic_id, [part])],
+            )
+            answer = (await self.ask(request, FetchResponse)).responses[0].partitions[0]
+            data = answer.records or b""
+            gone = {
+                (each.producer_id, each.first_offset) for each in answer.aborted_transactions or ()
+            }
+            records += committed(data, gone, offset)
+            offset = max((h.next_offset for _, h in iter_batches(data)), default=offset)
+        told = tuple(records)
+        self.note(
+            Consumed(self.name, self.now(), topic, number, told, isolation=Isolation.COMMITTED)
+        )
 
     async def _ends(self, topic: str, number: int) -> tuple[int, int] | None:
         found = []
@@ -141,6 +138,25 @@ def committed(data: Buffer, aborted: set[tuple[int, int]], start: int) -> list[t
             continue
         records, _ = parse(data[position : position + header.size])
         found += [(offset, value.decode()) for offset, value in records if offset >= start]
+    return found
+
+
+def exactly_once(groups: Groups, partitions: int) -> list[Violation]:
+    """T7: what a group has written is what it has read, once and in order."""
+    held: dict[Place, list[str]] = {}
+    for event in groups.events:
+        if isinstance(event, Consumed) and event.isolation is Isolation.COMMITTED:
+            place = Place(event.topic, event.partition)
+            held.setdefault(place, []).extend(value for _, value in event.records)
+    found = []
+    for group in groups.owned:
+        for number in range(partitions):
+            outputs = held.get(Place(OUTPUT, number), [])
+            came = [each.split("|")[2] for each in outputs if each.split("|")[0] == group]
+            went = held.get(Place(INPUT, number), [])[: len(came)]
+            if came != went:
+                text = f"{group} made {came} of {went} in partition {number}"
+                found.append(Violation("T7", text))
     return found
 
 
@@ -184,26 +200,8 @@ class GroupSeed(Seed):
         """Everything; what was violated."""
         self.world.run(self._main())
         found = [*self.run.violations, *self.groups.violations]
-        found += self._exactly_once()
+        found += exactly_once(self.groups, self.run.topics[INPUT])
         return found + check_events(self.groups.events, complete=False)
-
-    def _exactly_once(self) -> list[Violation]:
-        """T7: what a group has written is what it has read, once and in order."""
-        held: dict[Place, list[str]] = {}
-        for event in self.groups.events:
-            if isinstance(event, Consumed) and event.isolation is Isolation.COMMITTED:
-                place = Place(event.topic, event.partition)
-                held.setdefault(place, []).extend(value for _, value in event.records)
-        found = []
-        for group in self.groups.owned:
-            for number in range(self.run.topics[INPUT]):
-                outputs = held.get(Place(OUTPUT, number), [])
-                came = [each.split("|")[2] for each in outputs if each.split("|")[0] == group]
-                went = held.get(Place(INPUT, number), [])[: len(came)]
-                if came != went:
-                    text = f"{group} made {came} of {went} in partition {number}"
-                    found.append(Violation("T7", text))
-        return found
 
     async def _main(self) -> None:
         await self.up()

@@ -87,12 +87,15 @@ def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -
         # The directory's own name must survive a crash as well as what will be in it.
         disk.sync_dir(directory.rpartition("/")[0])
     static = _static_voters(settings, disk)
+    others = settings.names_others and not static.is_only(settings.quorum.own)
     election = None
     try:
         election = read_quorum_state(disk, directory)
         loaded = _load(settings, pool, ports, static)
+        if election is not None and not election.catching_up and others:
+            _check_epoch(loaded, election)
     except (MetadataDamaged, LogDamaged, QuorumError) as error:
-        if not settings.names_others or static.is_only(settings.quorum.own):
+        if not others:
             raise
         election = (election or ElectionState(0))._replace(catching_up=DAMAGED)
         # First the mark: with it, whatever a crash leaves of the log is never trusted.
@@ -189,6 +192,11 @@ def _replaces(snapshot: OffsetAndEpoch, log: Log) -> bool:
     return snapshot.offset == log.end_offset and len(log.epochs) > 0
 
 
+def _check_epoch(loaded: LoadedLog, election: ElectionState) -> None:
+    if loaded.log.latest_epoch > election.epoch:
+        raise MetadataDamaged(f"it has epoch {loaded.log.latest_epoch}, which this node never saw")
+
+
 def _read_bootstrap(loaded: LoadedLog, data: bytes) -> None:
     _check_snapshot(data)
     content = read_snapshot(data, loaded.bootstrap.append)
@@ -199,6 +207,9 @@ def _read_tail(loaded: LoadedLog, disk: Disk, end: int) -> None:
     for data, position, header in read_log(disk, loaded.log.segments, end):
         if header.base_offset != end:
             raise MetadataDamaged(f"the metadata log jumps from {end} to {header.base_offset}")
+        # The checksum of a batch covers neither its offset nor its epoch.
+        if header.leader_epoch != loaded.log.epochs.epoch_for_offset(end):
+            raise MetadataDamaged(f"the batch at offset {end} has a wrong epoch")
         batch = data[position : position + header.size]
         if header.is_control:
             loaded.history.feed(batch)

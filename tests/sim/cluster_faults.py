@@ -1,0 +1,240 @@
+"""What befalls a simulated cluster. One node at a time loses data, which is what three replicas
+tolerate; everything else may hit any number of nodes at once."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from random import Random
+
+from barnabas.client.errors import ClientError
+from barnabas.testing.sim import DiskFault
+from tests.sim.cluster_clients import Operator
+from tests.sim.cluster_hosts import METADATA, Machine, SimCluster
+from tests.sim.cluster_invariants import UNCLEAN, Invariants
+
+CRASHES = ("kill", "power", "stop", "crash_point", "kill_all", "power_all", "disk_error")
+LOSSES = ("new_disk", "damage")
+LINKS = ("isolate", "isolate_controller", "one_way", "bridge", "clog", "pause", "stall")
+CHANGES = ("change_voters", "reassign", "elect_preferred")
+
+
+class Faults:
+    """One method for each kind. A fault lasts for a while, and others may begin meanwhile."""
+
+    def __init__(
+        self,
+        cluster: SimCluster,
+        invariants: Invariants,
+        operator: Operator,
+        pick: Random,
+        *,
+        page_cache: bool,
+    ) -> None:
+        self.cluster = cluster
+        self.network = cluster.world.network
+        self._say = invariants.say
+        self._operator = operator
+        self._pick = pick
+        self._page_cache = page_cache
+        self._busy: set[int] = set()
+        self._recovering = False
+        self._running: list[asyncio.Task[None]] = []
+
+    def begin(self, kind: str) -> None:
+        """Start a fault, unless it would be one loss too many."""
+        cluster, pick = self.cluster, self._pick
+        healthy = not self._busy and not cluster.unhealthy()
+        self._recovering = self._recovering and not healthy
+        if self._page_cache and kind in ("power_all", "disk_error"):
+            kind = "kill_all"
+        loses = kind in LOSSES or (self._page_cache and kind == "power")
+        if (loses and not healthy) or (self._recovering and kind in (*CRASHES, "reassign")):
+            kind = "isolate"
+        else:
+            self._recovering |= loses
+        free = [m for m in cluster.machines if m.id not in self._busy]
+        if not free or (kind.endswith("_all") and self._busy):
+            return
+        active = cluster.active
+        aimed = active in free and (kind == "isolate_controller" or pick.randrange(3) == 0)
+        machine = active if aimed else pick.choice(free)
+        self._say(f"FAULT {kind} {machine.name}")
+        held = {m.id for m in free} if kind.endswith("_all") else {machine.id}
+        self._busy |= held
+        self._running.append(asyncio.ensure_future(self._run(kind, machine, held)))
+
+    async def end(self) -> None:
+        """Wait for the faults that still last."""
+        await asyncio.gather(*self._running)
+        self.network.heal()
+
+    async def _run(self, kind: str, machine: Machine, held: set[int]) -> None:
+        await getattr(self, kind)(machine)
+        self._say(f"END {kind} {machine.name}")
+        self._busy -= held
+
+    async def _while(self, longest_s: float = 2.5) -> None:
+        await asyncio.sleep(
+            self._pick.uniform(0.01, self._pick.choice((0.3, longest_s, longest_s)))
+        )
+
+    def _other(self, machine: Machine) -> Machine:
+        return self._pick.choice([m for m in self.cluster.machines if m is not machine])
+
+    # -- processes and disks ---------------------------------------------------------------------
+
+    async def kill(self, machine: Machine) -> None:
+        machine.kill()
+        await self._while()
+        machine.start()
+
+    async def power(self, machine: Machine) -> None:
+        machine.power_loss()
+        await self._while()
+        machine.start()
+
+    async def stop(self, machine: Machine) -> None:
+        await machine.stop()
+        await self._while()
+        machine.start()
+
+    async def crash_point(self, machine: Machine) -> None:
+        disk, pick = machine.host.disk, self._pick
+        disk.crash_at(disk.op_count + pick.randrange(1, 30), after=pick.randrange(2) == 0)
+        await self.cluster.until(lambda: not machine.host.is_alive, 1)
+        await (self.kill if self._page_cache or pick.randrange(2) else self.power)(machine)
+
+    async def kill_all(self, _: Machine) -> None:
+        await asyncio.gather(*map(self.kill, self.cluster.machines))
+
+    async def power_all(self, _: Machine) -> None:
+        await asyncio.gather(*map(self.power, self.cluster.machines))
+
+    async def disk_error(self, machine: Machine) -> None:
+        pick, faults = self._pick, machine.host.disk.faults
+        kind = pick.choice(("sync", "write", "rename", "sync_dir", "read", "create", "truncate"))
+        path = pick.choice(("", ".log", "cluster_metadata"))
+        machine.may_fail = True
+        faults.rules.append(DiskFault(kind, path=path, skip=pick.randrange(4), times=-1))
+        await self._while()
+        faults.rules.clear()
+        machine.power_loss()
+        machine.may_fail = False
+        machine.start()
+
+    async def new_disk(self, machine: Machine) -> None:
+        """With another node out of reach, the empty one must not make up a majority."""
+        machine.erase()
+        machine.format()
+        machine.start()
+        await self.isolate(self._other(machine))
+
+    async def damage(self, machine: Machine) -> None:
+        """A wrong bit in the metadata log, in a snapshot or in quorum-state, or a file that is gone."""
+        pick, disk = self._pick, machine.host.disk
+        await asyncio.sleep(0.3)  # what it has committed by now is noted on its disk
+        await machine.stop() if pick.randrange(2) else machine.kill()
+        names = [n for n in disk.list_dir(METADATA) if n.endswith((".log", ".checkpoint", "state"))]
+        path = f"{METADATA}/{pick.choice(names)}"
+        self._say(f"damaging {path}")
+        if path.endswith("state"):
+            disk.damage(path, lambda content: content.__delitem__(slice(20, None)))
+        elif disk.file_size(path) and pick.randrange(4):
+            disk.flip_bit(path, pick.randrange(disk.file_size(path)), pick.randrange(8))
+        elif path.endswith(".log"):
+            disk.unlink(path)
+        machine.start()
+        await self.isolate(self._other(machine))
+
+    async def pause(self, machine: Machine) -> None:
+        machine.host.pause()
+        await self._while()
+        machine.host.resume()
+
+    async def stall(self, machine: Machine) -> None:
+        machine.host.disk.faults.stall_us = self._pick.choice((20_000, 400_000))
+        await self._while()
+        machine.host.disk.faults.stall_us = 0
+
+    # -- links -----------------------------------------------------------------------------------
+
+    async def isolate(self, machine: Machine) -> None:
+        others = [m for m in self.cluster.machines if m is not machine]
+        await self._cut([(machine, m) for m in others] + [(m, machine) for m in others], 3.5)
+
+    isolate_controller = isolate
+
+    async def one_way(self, machine: Machine) -> None:
+        pair = [machine, self._other(machine)]
+        await self._cut([self._pick.sample(pair, 2)])
+
+    async def bridge(self, machine: Machine) -> None:
+        other = self._other(machine)
+        await self._cut([(machine, other), (other, machine)])
+
+    async def clog(self, machine: Machine) -> None:
+        self.network.clog(machine.name, self._other(machine).name, self._pick.randrange(2_000_000))
+
+    async def _cut(self, links, longest_s: float = 2.5) -> None:
+        for source, target in links:
+            self.network.cut(source.name, target.name)
+        await self._while(longest_s)
+        for source, target in links:
+            self.network.mend(source.name, target.name)
+
+    async def elect_unclean(self, _: Machine) -> None:
+        """A follower misses records, and is then the only replica that can be elected."""
+        cluster = self.cluster
+        state = cluster.active and cluster.active.store.image.topics.partition(UNCLEAN, 0)
+        brokers = [cluster[each] for each in state.replicas] if state else []
+        if len(self._busy) > 1 or not brokers or state.leader < 0:
+            return
+        late = self._pick.choice([m for m in brokers if m.id != state.leader])
+        others = [m for m in brokers if m is not late]
+        self._busy |= {m.id for m in brokers}
+        cluster.isolate(late)
+        await asyncio.sleep(3)
+        self.network.heal()
+        for machine in others:
+            cluster.isolate(machine)
+        await asyncio.sleep(3)
+        self.network.heal()
+        self._busy -= {m.id for m in brokers}
+
+    # -- what an operator does -------------------------------------------------------------------
+
+    async def change_voters(self, _: Machine) -> None:
+        """Remove a voter or add a controller, leaving three or more. Replaced disks go first."""
+        cluster, active = self.cluster, self.cluster.active
+        if not cluster.dynamic or active is None:
+            return
+        keys = {m.id: m.store.settings.quorum.own for m in cluster.controllers if m.store}
+        voters = [voter.key for voter in active.store.voters.voters.values()]
+        replaced = [key for key in voters if keys.get(key.id, key) != key]
+        outside = [key for key in keys.values() if key.id not in active.store.voters.voters]
+        if replaced or (len(voters) > 3 and (not outside or self._pick.randrange(2))):
+            await self._operate(self._operator.remove_voter(self._pick.choice(replaced or voters)))
+        elif outside:
+            key = self._pick.choice(outside)
+            await self._operate(self._operator.add_voter(cluster[key.id], key.directory_id))
+
+    async def reassign(self, _: Machine) -> None:
+        pick, topics = self._pick, self._operator.run.topics
+        if topics:
+            topic = pick.choice(sorted(topics))
+            replicas = pick.sample([m.id for m in self.cluster.brokers], 3)
+            wanted = replicas if pick.randrange(5) else None
+            await self._operate(
+                self._operator.reassign(topic, pick.randrange(topics[topic]), wanted)
+            )
+
+    async def elect_preferred(self, _: Machine) -> None:
+        await self._operate(self._operator.elect_preferred())
+
+    async def _operate(self, work) -> None:
+        async def patiently() -> None:
+            with suppress(ClientError):
+                self._say(f"answer: {await work}")
+
+        await self._operator.host.spawn(patiently())
