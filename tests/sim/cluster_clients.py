@@ -40,7 +40,7 @@ from barnabas.wire.messages.produce_request import (
 from barnabas.wire.messages.produce_response import ProduceResponse
 from barnabas.wire.messages.remove_raft_voter_request import RemoveRaftVoterRequest
 from barnabas.wire.messages.remove_raft_voter_response import RemoveRaftVoterResponse
-from tests.sim.cluster_hosts import CLUSTER_ID
+from tests.sim import cluster_hosts
 from tests.sim.cluster_invariants import UNCLEAN
 from tests.sim.node_clients import Client, RawProducer, RawReader, Run
 from tests.sim.node_group_run import Feeder, LastReader
@@ -240,11 +240,11 @@ class Operator(Routed):
 
     async def add_voter(self, machine, directory_id: bytes) -> AddRaftVoterResponse:
         listener = Listener("CONTROLLER", machine.host.address, CONTROLLER_PORT)
-        request = AddRaftVoterRequest(CLUSTER_ID, 1_000, machine.id, directory_id, [listener])
+        request = AddRaftVoterRequest(cluster_hosts.CLUSTER_ID, 1_000, machine.id, directory_id, [listener])
         return await self.ask(request, AddRaftVoterResponse)
 
     async def remove_voter(self, key) -> RemoveRaftVoterResponse:
-        return await self.ask(RemoveRaftVoterRequest(CLUSTER_ID, *key), RemoveRaftVoterResponse)
+        return await self.ask(RemoveRaftVoterRequest(cluster_hosts.CLUSTER_ID, *key), RemoveRaftVoterResponse)
 
     async def _create(self, name: str, partitions: int, configs: dict[str, str]) -> bool:
         given = [CreatableTopicConfig(*each) for each in configs.items()]

@@ -21,7 +21,6 @@ from barnabas.replication.snapshotter import SnapshotSettings
 from barnabas.wire.message import Message
 
 METADATA_DIRECTORY = "__cluster_metadata-0"
-LOOPBACK = ("localhost", "127.0.0.1", "::1")
 MAX_PORT = 65_535
 
 
@@ -85,16 +84,9 @@ def _static_voters(config: BrokerConfig, network: NetworkSettings) -> VoterSet:
         node_id: Voter(ReplicaKey(node_id), (Endpoint(network.listener, host, port),))
         for node_id, (host, port) in config.quorum_voters.items()
     }
-    servers = network.bootstrap_servers
-    if not voters and len(servers) == 1 and _is_own(config, *servers[0]):
+    if not voters and config.is_own_bootstrap_server:
         return sole_voter(config.node_id)
     return VoterSet(voters)
-
-
-def _is_own(config: BrokerConfig, host: str, port: int) -> bool:
-    names = config.controller_listener_names
-    own = [e for e in (*config.listeners, *(config.advertised_listeners or ())) if e.name in names]
-    return any(port in (0, e.port) and (host == e.host or host in LOOPBACK) for e in own)
 
 
 def _address(text: str) -> Address:

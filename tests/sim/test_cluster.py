@@ -1,0 +1,47 @@
+"""Whole clusters with their clients in simulated worlds: nothing acknowledged is lost and every
+invariant holds, whatever crashes, stalls, fails or is cut off. `tests/planted/in_cluster.py` shows
+that these runs see what they are there for."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.cluster_run import SCENARIOS, ClusterSeed
+from tests.sim.many_seeds import check_many
+
+FIXED = range(18)
+SCENARIO_SEEDS = range(1)
+
+
+def check_seed(number: int, scenario: str | None = None, *, twice: bool) -> None:
+    """Fail with the one command that repeats the run."""
+    again = f"repeat with: python -m tests.sim.cluster_run {number} {scenario or ''}"
+    seed = ClusterSeed(number, scenario)
+    try:
+        violations = seed.execute()
+    except BaseException as error:
+        error.add_note(again)
+        raise
+    if violations:
+        text = "\n".join(f"{each.rule}: {each.text}" for each in violations[:10])
+        pytest.fail(f"{len(violations)} violations\n{text}\n{again}", pytrace=False)
+    if twice:
+        second = ClusterSeed(number, scenario)
+        second.execute()
+        assert second.world.trace_hash() == seed.world.trace_hash(), f"two runs differ; {again}"
+
+
+@pytest.mark.parametrize("number", FIXED)
+def test_fixed_seeds(number: int) -> None:
+    check_seed(number, twice=number < 3)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_scenarios(scenario: str) -> None:
+    for number in SCENARIO_SEEDS:
+        check_seed(number, scenario, twice=False)
+
+
+@pytest.mark.soak
+def test_many_seeds(seed: int) -> None:
+    check_many(check_seed, seed)
