@@ -45,7 +45,7 @@ class Story(SimCluster):
 
     def __init__(self, roles, settings=None, **options) -> None:
         super().__init__(SimWorld(1), roles, settings, **options)
-        self.invariants = Invariants(self, verbose=True)
+        self.invariants = Invariants(self)
         self.client = self.world.host("client")
         run = ClusterRun(History(), "", False, brokers=[m.host.address for m in self.brokers])
         self.operator = Operator(run, self.client, "operator", self, pause_ms=0)

@@ -138,7 +138,7 @@ def vote_answered(node: QuorumNode, event: VoteAnswered) -> None:
             node.become_leader()
     elif role.votes.won:
         node.become_candidate()
-    elif role.votes.lost:
+    elif role.votes.lost or (event.voter_id == role.leader_id and not partition.vote_granted):
         node.lost_pre_vote()
 
 

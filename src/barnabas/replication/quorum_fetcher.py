@@ -31,6 +31,7 @@ Install = Callable[[int, OffsetAndEpoch, OffsetAndEpoch, bytearray], Awaitable[N
 
 MAX_WAIT_MS = 500
 MAX_BACKOFF_MS = 250
+VOTER_ATTEMPTS = 8
 WARN_AFTER_MS = 5_000
 WARN_EVERY_MS = 60_000
 
@@ -59,6 +60,7 @@ class QuorumFetcher:
         self._peers: dict[Address, Peer] = {}
         self._call: asyncio.Task[Any] | None = None
         self._failures = 0
+        self._redirected = False
         self._turn = self._node.own.id
         self._heard_leader = False
         self._problems: dict[Address, str] = {}
@@ -67,7 +69,7 @@ class QuorumFetcher:
 
     def leader_changed(self) -> None:
         """Stop waiting for the answer of a node that does not lead any more."""
-        self._failures = 0
+        self._failures, self._redirected = 0, True
         if self._call is not None:
             self._call.cancel()
 
@@ -88,12 +90,15 @@ class QuorumFetcher:
             if node.durable < node.log.end_offset:
                 await self._driver.changed()
                 continue
+            self._redirected = False
             if await self._fetch():
                 self._failures, self._heard_leader = 0, True
                 self._problems.clear()
                 self._warn_at_ms = self._clock.monotonic_ms() + WARN_AFTER_MS
                 continue
             self._warn_if_due()
+            if self._redirected:
+                continue
             self._failures += 1
             if self._failures > 1:
                 backoff_ms = self._settings.retry_backoff_ms
@@ -104,7 +109,9 @@ class QuorumFetcher:
         """One round; whether it was a good answer of the leader."""
         node, leader = self._node, self._leader_address()
         # While the leader does not answer, every other round asks who else might lead.
-        ask_leader = leader is not None and (self._failures % 2 == 0 or not self._others())
+        # A voter hears of a new leader anyway, so it is more patient.
+        insists = self._failures % 2 == 0 or (node.is_voter and self._failures < VOTER_ATTEMPTS)
+        ask_leader = leader is not None and (insists or not self._others())
         address = leader if ask_leader else self._next_other()
         if address is None:
             return False
@@ -116,7 +123,7 @@ class QuorumFetcher:
             end,
             high_watermark=role.high_watermark if isinstance(role, Follower) else -1,
             max_bytes=self._settings.fetch_max_bytes,
-            max_wait_ms=min(MAX_WAIT_MS, node.settings.fetch_timeout_ms // 4),
+            max_wait_ms=min(MAX_WAIT_MS, node.settings.fetch_timeout_ms // 4) if ask_leader else 0,
         )
         response = await self._ask(address, request, FetchResponse, epoch if ask_leader else -1)
         if response is None or not self._usable(address, response):
@@ -178,7 +185,8 @@ class QuorumFetcher:
     ) -> Response | None:
         """The answer; None when there is none, or when another leader became known meanwhile."""
         peer = self._peer(address)
-        timeout_ms = self._settings.request_timeout_ms + MAX_WAIT_MS
+        timeout_ms = self._settings.request_timeout_ms
+        timeout_ms = timeout_ms + MAX_WAIT_MS if leads_epoch >= 0 else timeout_ms // 2
         task = asyncio.ensure_future(call(peer, request, response, timeout_ms))
         self._call = task
         try:
