@@ -14,4 +14,5 @@ MODULES: Final = {
     "framing": "tests.fuzz.serving",
     "short ways": "tests.fuzz.serving",
     "between nodes": "tests.fuzz.controller",
+    "quorum": "tests.fuzz.quorum",
 }

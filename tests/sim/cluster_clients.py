@@ -240,11 +240,15 @@ class Operator(Routed):
 
     async def add_voter(self, machine, directory_id: bytes) -> AddRaftVoterResponse:
         listener = Listener("CONTROLLER", machine.host.address, CONTROLLER_PORT)
-        request = AddRaftVoterRequest(cluster_hosts.CLUSTER_ID, 1_000, machine.id, directory_id, [listener])
+        request = AddRaftVoterRequest(
+            cluster_hosts.CLUSTER_ID, 1_000, machine.id, directory_id, [listener]
+        )
         return await self.ask(request, AddRaftVoterResponse)
 
     async def remove_voter(self, key) -> RemoveRaftVoterResponse:
-        return await self.ask(RemoveRaftVoterRequest(cluster_hosts.CLUSTER_ID, *key), RemoveRaftVoterResponse)
+        return await self.ask(
+            RemoveRaftVoterRequest(cluster_hosts.CLUSTER_ID, *key), RemoveRaftVoterResponse
+        )
 
     async def _create(self, name: str, partitions: int, configs: dict[str, str]) -> bool:
         given = [CreatableTopicConfig(*each) for each in configs.items()]

@@ -209,7 +209,9 @@ def test_the_first_image_is_published_whole_and_only_when_it_has_caught_up() -> 
         late.start()
         assert await s.until(lambda: late.store)
         seen = []
-        late.store.subscribe(lambda old, new, _: seen.append((old.provenance.offset, s.names(late))))
+        late.store.subscribe(
+            lambda old, *_: seen.append((old.provenance.offset, s.names(late)))
+        )
         await asyncio.sleep(1)
         assert late.store.image.provenance.offset == -1
         s.world.network.heal()
@@ -325,7 +327,9 @@ def test_static_voters_become_dynamic_once_all_have_reported() -> None:
         assert (await s.upgrade()).error_code == ErrorCode.NONE
         await s.healthy()
         for machine in s.machines:
-            assert [v.key for v in machine.store.voters.voters.values()] == list(map(s.key, s.machines))
+            assert [v.key for v in machine.store.voters.voters.values()] == list(
+                map(s.key, s.machines)
+            )
         old = s.active
         old.kill()
         await s.other_leader(old)

@@ -222,6 +222,9 @@ def _heed_leader(node: QuorumNode, partition: Any, endpoints: Sequence[Any]) -> 
     error = _voter_error(node, partition.leader_id, partition.leader_epoch)
     if error is not ErrorCode.NONE:
         return error
+    if node.voters.static and node.is_voter and partition.leader_id not in node.voters.voters:
+        # If the voters have changed meanwhile, this node learns that from its own fetches.
+        return ErrorCode.INCONSISTENT_VOTER_SET
     if not node.consistent(partition.leader_id, partition.leader_epoch):
         # Kafka stops here. A request alone shall not bring this node down.
         return ErrorCode.INVALID_REQUEST

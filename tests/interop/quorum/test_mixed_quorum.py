@@ -18,7 +18,6 @@ from barnabas.wire import uuids
 from barnabas.wire.errors import KafkaError
 from tests.interop.kafka import (
     CLUSTER_ID,
-    HOST,
     START_SECONDS,
     Node,
     free_port,
@@ -149,7 +148,9 @@ def quorum(tmp_path):
 
 def test_static_voters_of_both_kinds_elect_each_other_and_become_dynamic(quorum):
     kafka, *ours = quorum.controllers
-    voters = {"controller.quorum.voters": ",".join(f"{m.id}@{m.address}" for m in quorum.controllers)}
+    voters = {
+        "controller.quorum.voters": ",".join(f"{m.id}@{m.address}" for m in quorum.controllers)
+    }
     for member in quorum.members:
         member.format(voters)
     for member in (*ours, quorum.broker):

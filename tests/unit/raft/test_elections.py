@@ -155,9 +155,9 @@ def test_a_won_election_makes_a_leader_that_announces_itself() -> None:
 def test_a_lost_pre_vote_returns_to_the_known_leader() -> None:
     member, _ = node(1, 2, 3, election=ElectionState(4, 2))
     expire(member, Timer.FETCH)
-    answer_vote(member, 2, granted=False, pre_vote=True)
-    assert isinstance(member.role, Prospective)
     answer_vote(member, 3, granted=False, pre_vote=True)
+    assert isinstance(member.role, Prospective)
+    answer_vote(member, 2, granted=False, pre_vote=True)
     assert member.role == Follower(4, 2, H2)
 
 
