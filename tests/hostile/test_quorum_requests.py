@@ -13,7 +13,7 @@ from barnabas.raft.leader import MAX_OBSERVERS
 from barnabas.raft.messages import begin_ask, end_ask, fetch_ask, snapshot_ask, vote_ask
 from barnabas.raft.types import Endpoint, OffsetAndEpoch, ReplicaKey
 from barnabas.wire import codec
-from barnabas.wire.errors import ErrorCode
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages import add_raft_voter_request as add
 from barnabas.wire.messages import update_raft_voter_request as update
 from barnabas.wire.messages.add_raft_voter_response import AddRaftVoterResponse
@@ -54,7 +54,7 @@ def variants(message, part=None) -> Iterator:
             setattr(part, field.name, value)
             try:
                 codec.encode(message, message.VERSIONS[1])
-            except struct.error:
+            except (struct.error, KafkaError):
                 continue
             yield copy.deepcopy(message)
         setattr(part, field.name, usual)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.planted import (
     in_cleaning,
     in_client,
+    in_cluster,
     in_consumer,
     in_consumer_groups,
     in_groups,
@@ -30,5 +31,6 @@ BUGS: tuple[Bug, ...] = (
     *in_groups.BUGS,
     *in_transactions.BUGS,
     *in_client.BUGS,
+    *in_cluster.BUGS,
     *in_processing.BUGS,
 )

@@ -10,7 +10,7 @@ from tests.sim.cluster_run import SCENARIOS, ClusterSeed
 from tests.sim.many_seeds import check_many
 
 FIXED = range(18)
-SCENARIO_SEEDS = range(1)
+SCENARIO_SEEDS = range(1, 16)
 
 
 def check_seed(number: int, scenario: str | None = None, *, twice: bool) -> None:
@@ -38,6 +38,12 @@ def test_fixed_seeds(number: int) -> None:
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenarios(scenario: str) -> None:
+    check_seed(0, scenario, twice=False)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_scenarios_with_more_seeds(scenario: str) -> None:
     for number in SCENARIO_SEEDS:
         check_seed(number, scenario, twice=False)
 

@@ -268,7 +268,7 @@ class MetadataLog:
         self.voter_changes = VoterChanges(driver, fold, local.history, self._connector, network)
         self._client = QuorumClient(driver, self._connector, network, self._spawn)
         self._fetcher = QuorumFetcher(
-            driver, self._connector, network, flush=local.flush, install=self._offer_snapshot
+            driver, self._connector, network, install=self._offer_snapshot
         )
         local.log.on_progress = self._log_progress
         self._opened = True

@@ -37,7 +37,7 @@ WARN_EVERY_MS = 60_000
 
 
 class QuorumFetcher:
-    """`flush` returns when the local log is durable: a fetch acknowledges all below its offset."""
+    """A fetch acknowledges everything below its offset, so it waits until that is durable."""
 
     def __init__(
         self,
@@ -45,7 +45,6 @@ class QuorumFetcher:
         connector: Connector,
         settings: NetworkSettings,
         *,
-        flush: Callable[[], Awaitable[None]],
         install: Install,
     ) -> None:
         self.offered: OffsetAndEpoch | None = None
@@ -54,7 +53,6 @@ class QuorumFetcher:
         self._node = driver.node
         self._connector = connector
         self._settings = settings
-        self._flush = flush
         self._install = install
         self._clock = connector.ports.clock
         self._peers: dict[Address, Peer] = {}
@@ -82,7 +80,6 @@ class QuorumFetcher:
         """Fetch until cancelled. Raises QuorumError when this node belongs to another cluster."""
         node = self._node
         while True:
-            await self._flush()
             if self._driver.busy or isinstance(node.role, Leader | Candidate | Prospective):
                 self._warn_if_due()
                 await self._driver.changed()

@@ -1,0 +1,82 @@
+"""Bugs that only a cluster shows. The simulator's scenarios have to find them."""
+
+from __future__ import annotations
+
+from tests.planted.bug import Bug
+
+SCENARIO = "tests/sim/test_cluster.py::test_scenarios_with_more_seeds"
+QUORUM = "tests/sim/test_quorum.py::"
+
+BUGS = (
+    Bug(
+        "deposed controller publishes its own tail",
+        "After a truncation a former leader applies changes that were never committed.",
+        "replication/fold.py",
+        "while self._tail and self._tail[-1].header.next_offset > end_offset:",
+        "while False:",
+        (f"{SCENARIO}[deposed-controller]",),
+        "M1",
+    ),
+    Bug(
+        "replaced disk counts as a voter",
+        "The leader finds voters by id alone, so an empty disk makes a majority.",
+        "raft/leader.py",
+        "if progress is not None and matches(progress.key, replica) else None",
+        "if progress is not None else None",
+        (f"{SCENARIO}[replaced-disk]",),
+        "Q3",
+    ),
+    Bug(
+        "voters change at the commit",
+        "A new voter set is not in force when it is appended, so the old majority commits it.",
+        "replication/metadata_log.py",
+        "        latest = self._local.history.latest\n",
+        "        latest = self._local.history.below(self.high_watermark)\n",
+        (f"{SCENARIO}[changing-voters]",),
+        "Q3|Q7",
+    ),
+    Bug(
+        "strays judged before the metadata has caught up",
+        "A broker that has not heard the controller yet sets its live partitions aside.",
+        "server/node.py",
+        "        await wait_for_quorum(broker)\n",
+        "        await self._replica_manager.set_strays_aside()\n        await wait_for_quorum(broker)\n",
+        (f"{SCENARIO}[restarts]",),
+        "P2|P8|lost",
+    ),
+    Bug(
+        "internal topic made with the brokers at hand",
+        "The first brokers to start make __consumer_offsets with fewer replicas than configured.",
+        "server/coordinators/internal_topics.py",
+        "return 1 if alone else broker.config.get_int(_SHAPES[topic][1])",
+        "return min(len(cluster.brokers), broker.config.get_int(_SHAPES[topic][1]))",
+        (f"{SCENARIO}[late-broker]",),
+        "M6",
+    ),
+    Bug(
+        "high watermark above a truncated log",
+        "Truncation lowers the log's high watermark and not the replica's.",
+        "server/replicas/replica_manager.py",
+        "replica.high_watermark = own.high_watermark",
+        "pass",
+        (f"{SCENARIO}[unclean-election]",),
+        "P9",
+    ),
+    Bug(
+        "metadata acknowledged before it is synced",
+        "A follower of the quorum fetches on while its last records are only in the page cache.",
+        "replication/quorum_fetcher.py",
+        "if node.durable < node.log.end_offset:",
+        "if False:",
+        (f"{SCENARIO}[deposed-controller]",),
+        "Q3",
+    ),
+    Bug(
+        "emptied voter votes",
+        "A voter that has lost its log helps to elect a leader that lacks committed records.",
+        "raft/peers.py",
+        "granted = node.may_vote_for(last) and _grants(",
+        "granted = _grants(",
+        (QUORUM + "test_a_voter_that_lost_records_elects_nobody_until_it_has_them_again",),
+    ),
+)
