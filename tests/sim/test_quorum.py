@@ -209,9 +209,7 @@ def test_the_first_image_is_published_whole_and_only_when_it_has_caught_up() -> 
         late.start()
         assert await s.until(lambda: late.store)
         seen = []
-        late.store.subscribe(
-            lambda old, *_: seen.append((old.provenance.offset, s.names(late)))
-        )
+        late.store.subscribe(lambda old, *_: seen.append((old.provenance.offset, s.names(late))))
         await asyncio.sleep(1)
         assert late.store.image.provenance.offset == -1
         s.world.network.heal()
