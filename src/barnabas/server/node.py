@@ -215,10 +215,13 @@ class Node:
         refused = support.dynamic_refusals(broker.config)
         if refused:
             raise ConfigError(*refused)
-        if "controller" in roles:
+        if broker.sole_voter:
             await lifecycle.register_controller(controllers)
         if "broker" in roles:
             await self._start_broker(listeners, lifecycle)
+        if "controller" in roles:
+            # Not earlier: a second process with this node.id must not replace the first one's entry.
+            await lifecycle.register_controller(controllers)
         self._space = DiskSpace(self._opened.all, self._ports.clock, self._ports.executor)
         self._space.start()
 
