@@ -9,7 +9,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import redirect_stderr, redirect_stdout
-from io import StringIO
+from io import BytesIO, StringIO, TextIOWrapper
 from pathlib import Path
 from typing import NamedTuple
 from uuid import uuid4
@@ -41,9 +41,10 @@ class Result(NamedTuple):
 
 def barnabas(*arguments: object, ok: bool | None = True) -> Result:
     """Run the command line in this process; `ok` None takes any exit code."""
-    with redirect_stdout(StringIO()) as out, redirect_stderr(StringIO()) as err:
+    out = TextIOWrapper(BytesIO(), encoding="utf-8", write_through=True)
+    with redirect_stdout(out), redirect_stderr(StringIO()) as err:
         code = run_cli([str(each) for each in arguments])
-    done = Result(code, out.getvalue(), err.getvalue())
+    done = Result(code, out.buffer.getvalue().decode(), err.getvalue())
     assert ok in (None, code == 0), f"{arguments}: {done}"
     return done
 

@@ -221,8 +221,11 @@ def test_without_a_controller_requests_fail_with_a_reason_and_a_broker_still_sto
     async def scenario(c: Simulated) -> None:
         c.nodes[CONTROLLER].kill()
         topic = creation.CreatableTopic("t", 1, 1)
-        for request in (creation.CreateTopicsRequest([topic]), UnregisterBrokerRequest(3)):
-            assert ErrorCode.REQUEST_TIMED_OUT in await c.ask(1, request)
+        for other in (2, 3):
+            c.nodes[other].kill()
+        requests = (creation.CreateTopicsRequest([topic]), UnregisterBrokerRequest(3))
+        answers = await asyncio.gather(*(c.ask(1, request) for request in requests))
+        assert answers == [(ErrorCode.REQUEST_TIMED_OUT, 0), (ErrorCode.REQUEST_TIMED_OUT,)]
         began = c.client.clock.monotonic_ms()
         assert await c.nodes[1].stop()
         assert c.client.clock.monotonic_ms() - began < 10_000

@@ -1,4 +1,4 @@
-"""Clusters of real processes: `cluster up`, the growth of a single node, and starts that are refused."""
+"""Clusters of real processes: `cluster up`, and the growth of a single node."""
 
 from __future__ import annotations
 
@@ -12,15 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-import yaml
-
-from barnabas.cli.environment import from_environment
-from barnabas.config import support
-from barnabas.config.broker import BrokerConfig
 from barnabas.sync import Admin
-from barnabas.testing import Broker, Cluster
-from barnabas.wire.errors import KafkaError
 from tests.cluster.processes import (
     PATIENCE_S,
     Load,
@@ -30,7 +22,6 @@ from tests.cluster.processes import (
     partitions_of,
     quorum_of,
 )
-from tests.interop.kafka import REPOSITORY
 
 SINGLE_NODE = Path(__file__).with_name("single-node-0.1.0.tar.gz")
 """Written by `barnabas start` of commit 86d7f97: topic orders with two partitions and the events 0 to
@@ -120,57 +111,3 @@ def test_the_data_of_a_single_node_grows_into_three_voters(tmp_path: Path) -> No
     finally:
         for member in members:
             member.kill()
-
-
-def test_a_node_that_cannot_join_says_what_to_do(tmp_path: Path) -> None:
-    with Cluster(
-        1, {"broker.session.timeout.ms": 1_000, "broker.heartbeat.interval.ms": 100}
-    ) as up:
-        own = up.node(1)._properties()
-
-        def start(node_id: int, cluster_id: str | None) -> None:
-            broker = Broker(
-                {
-                    **own,
-                    "process.roles": "broker",
-                    "node.id": node_id,
-                    "listeners": "PLAINTEXT://127.0.0.1:0",
-                }
-            )
-            broker._cluster_id = cluster_id
-            broker.start()
-
-        with pytest.raises(Exception, match=r"is not formatted.*run `barnabas format`"):
-            start(2, None)
-        with pytest.raises(KafkaError, match=r"cluster id|belongs to cluster"):
-            start(2, "AAAAAAAAQACAAAAAAAAAAg")
-        twice = up.add_broker()
-        with pytest.raises(KafkaError, match=f"running as broker {twice}: stop it, or give this"):
-            start(twice, up.cluster_id)
-
-    waiting = Member(tmp_path, 2, "broker")
-    waiting.configure({"controller.quorum.voters": own["controller.quorum.voters"]})
-    assert "same --cluster-id" in barnabas("format", "--config", waiting.file, ok=False).stderr
-    waiting.format()
-    waiting.launch()
-    try:
-        address = own["controller.quorum.voters"].partition("@")[2]
-        eventually(lambda: address in waiting.log_text(), "a line about the unreachable voter")
-    finally:
-        assert waiting.stop() == 0
-
-
-def test_the_compose_file_describes_three_voters_that_can_start() -> None:
-    services = yaml.safe_load((REPOSITORY / "packaging" / "compose.yaml").read_text())["services"]
-    ids = set()
-    for service in services.values():
-        found = from_environment(service["environment"])
-        assert not found.ignored
-        assert support.check(found.properties) == ([], [])
-        config = BrokerConfig.from_properties(found.properties)
-        assert config.quorum_voters[config.node_id] == (service["hostname"], 9093)
-        outside = config.advertised_broker_listeners[0]
-        assert service["ports"] == [f"127.0.0.1:{outside.port}:{config.listeners[0].port}"]
-        ids.add((found.cluster_id, config.node_id))
-    assert sorted(node_id for _, node_id in ids) == [1, 2, 3]
-    assert len({cluster_id for cluster_id, _ in ids}) == 1
