@@ -109,6 +109,7 @@ def test_client_settings(broker, cli, tmp_path):
         "produce t --key-separator=",
         "produce t --encoding hex",
         "consume t -f %q",
+        "topics create t -p 99999999999",
         "consume t -X fetch.min.bytes=x",
     ],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from errno import ENOSPC
 
 from barnabas.cli.escaping import printable
@@ -57,6 +58,10 @@ def explain(error: Exception) -> Failure | None:
 def _explained(error: Exception) -> Failure | None:
     if isinstance(error, RecordTooLarge):
         return Failure(f"{error}.", Exit.USAGE, "Raise the limit with -X max.request.size=BYTES.")
+    if isinstance(error, struct.error):  # while a request was written
+        return Failure(
+            f"A number or a name is too large for Kafka's protocol: {error}.", Exit.USAGE
+        )
     if isinstance(error, UnicodeEncodeError):
         return Failure("An argument is not valid UTF-8, or the output cannot show it.", Exit.USAGE)
     if isinstance(error, AuthenticationFailed):

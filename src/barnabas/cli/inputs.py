@@ -148,9 +148,12 @@ class CsvInput:
                     )
             names, titles = column_names(first), titles + 1
         if self._key_field is not None and self._key_field not in names:
-            raise BadInput(
-                first.line, f"no column {self._key_field!r}; the columns are {', '.join(names)}"
-            )
+            alike = [name for name in names if name.lower() == self._key_field.lower()]
+            if len(alike) != 1:
+                raise BadInput(
+                    first.line, f"no column {self._key_field!r}; the columns are {', '.join(names)}"
+                )
+            self._key_field = alike[0]
         self._names = names
         return rows[titles:]
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import logging
+import re
+
 from barnabas.cli.exits import Exit, Failure
 from barnabas.serialization.text import TextError, decode_text
 
@@ -32,6 +35,11 @@ def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]
     from barnabas.config.values import ConfigError
 
     try:
-        return load(read_text(path, code, "latin-1"))
+        found = load(read_text(path, code, "latin-1"))
     except ConfigError as error:
         raise Failure(f"{path}: {error}", code) from None
+    for name, value in found.items():
+        if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):
+            log = logging.getLogger("barnabas.cli")
+            log.warning("%s: the quotes are part of the value of %r; remove them", path, name)
+    return found

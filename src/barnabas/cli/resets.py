@@ -71,6 +71,7 @@ def read_file(path: str) -> dict[TopicPartition, int]:
                     f"line {line}: expected topic,partition,offset, not {len(cells)} cells"
                 )
             topic, partition, offset = (cells[at] for at in columns or range(3))
+            partition, offset = partition.removesuffix(".0"), offset.removesuffix(".0")  # pandas
             for name, text in (("partition", partition), ("offset", offset)):
                 if not text.isdecimal() or len(text) > 19:
                     raise TextError(f"line {line}: the {name} {text!r} is not a plain whole number")

@@ -62,6 +62,7 @@ class RowReader:
         self.separator = separator
         self._pending = ""
         self._line = 1
+        self._spaced = False
         csv.field_size_limit(max(csv.field_size_limit(), MAX_ROW_CHARS))
 
     def feed(self, text: str, *, final: bool = False) -> list[Row]:
@@ -73,6 +74,9 @@ class RowReader:
         rows: list[Row] = []
         if self.separator is None and (final or sum(bool(line.strip()) for line in lines) > 1):
             self.separator = detect_separator("".join(lines[: 4 * _SAMPLE_ROWS]))
+            # Typed by hand, a table may have a space after every separator of its first row.
+            first = next((line for line in lines if self.separator in line), "")
+            self._spaced = first.count(self.separator) == first.count(self.separator + " ") > 0
         if self.separator is not None:
             used = self._parse(lines, self.separator, rows, final)
             self._line += used
@@ -86,7 +90,7 @@ class RowReader:
 
     def _parse(self, lines: list[str], separator: str, rows: list[Row], final: bool) -> int:
         """Append the complete rows of `lines` to `rows`; returns how many lines they take."""
-        reader = csv.reader(lines, delimiter=separator, strict=True)
+        reader = csv.reader(lines, delimiter=separator, strict=True, skipinitialspace=self._spaced)
         used = 0
         try:
             for cells in reader:

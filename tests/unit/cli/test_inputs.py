@@ -59,6 +59,7 @@ def test_a_delimiter_and_whole_are_exact():
     [
         'id,name\n007,"Zoë, ""Z""\n€"\n',
         'id;name\r\n\r\n007;"Zoë, ""Z""\n€"\r\n;\r\n',
+        'id, name\n007, "Zoë, ""Z""\n€"\n',
         'sep=|\nid|name|\n007|"Zoë, ""Z""\n€"|',
         ' id\tname\n007\t"Zoë, ""Z""\n€"\n',
     ],

@@ -125,3 +125,9 @@ def test_properties_files_as_people_save_them(tmp_path):
     for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "latin-1"):
         (tmp_path / "p").write_bytes("log.dirs=données\r\n\r\na=1".encode(encoding))
         assert load_properties(str(tmp_path / "p")) == {"log.dirs": "données", "a": "1"}
+
+
+def test_a_quoted_value_gets_a_warning(tmp_path, caplog):
+    (tmp_path / "p").write_text('log.dirs="/data"')
+    load_properties(str(tmp_path / "p"))
+    assert "quotes are part of the value of 'log.dirs'" in caplog.text
