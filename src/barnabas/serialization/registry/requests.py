@@ -159,11 +159,11 @@ class Rest:
         if authorized is None or answer.status < 300:
             return answer
         scheme, _, token = authorized.encode().partition(b" ")
-        secrets = [token]
+        hidden = [token]
         if scheme == b"Basic":
-            secrets.append(base64.b64decode(token).partition(b":")[2])
+            hidden.append(base64.b64decode(token).partition(b":")[2])
         body = answer.body
-        for secret in filter(None, secrets):
+        for secret in filter(None, hidden):
             body = re.sub(rb"(?<!\w)%b(?!\w)" % re.escape(secret), b"[hidden]", body)
         return replace(answer, body=body)
 
