@@ -198,8 +198,7 @@ def test_a_table_for_programs_does_not_import_rich() -> None:
 @pytest.mark.parametrize(
     ("properties", "complaint"),
     [
-        ("process.roles=broker", "process.roles"),
-        ("authorizer.class.name=x.Y", "authorization is not built yet"),
+        ("process.roles=broker", "controller.quorum.bootstrap.servers"),
         ("num.partitions=none", "num.partitions"),
         ("a=\\u12", "\\u"),
     ],
