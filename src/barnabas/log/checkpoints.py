@@ -1,4 +1,4 @@
-"""Small text files that are replaced atomically (facts: log-format section 7)."""
+"""Small text files that are replaced atomically."""
 
 from __future__ import annotations
 

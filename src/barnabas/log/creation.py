@@ -1,4 +1,4 @@
-"""New partitions: their directories, made many at once, and their logs, which need no look at them."""
+"""Creates the directories of new partitions in batches, and their empty logs."""
 
 from __future__ import annotations
 

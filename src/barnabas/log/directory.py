@@ -1,4 +1,4 @@
-"""`LogDirectory`: one entry of `log.dirs` and the files at its top (facts: sections 1, 7, 8)."""
+"""`LogDirectory`: one entry of `log.dirs` and the files at its top."""
 
 from __future__ import annotations
 

@@ -1,12 +1,11 @@
-"""Making recovery short: what is durable besides the data before the recovery point moves.
+"""Makes a log's indexes, producer snapshot and epochs durable, so its recovery point can move.
 
-This is the only place that writes the epochs of a log in use (`LogManager.truncate` apart, which
-waits for it), so that no older content replaces a newer one.
+Apart from `LogManager.truncate`, which waits for it, only this module writes the epochs of an open
+log. So older content never replaces newer.
 
-The recovery point says "nothing below was left to the page cache". For a log whose data is durable
-up to its end this means, in this order: index files synced, producer snapshot written, epochs
-written. After it the recovery point may be checkpointed. At a clean stop the same, with the last
-entry of the time index and a producer snapshot at the very end.
+Everything below the recovery point is on disk. For a log whose data is durable, the steps are, in
+order: sync the index files, write a producer snapshot, write the epochs. Then the recovery point may
+be checkpointed. A clean stop also writes the last time index entry and a snapshot at the log's end.
 """
 
 from __future__ import annotations

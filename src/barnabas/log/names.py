@@ -1,4 +1,4 @@
-"""Names of files and directories of a log (facts: Kafka's `LogFileUtils`, `LocalLog`)."""
+"""Names of files and directories of a log."""
 
 from __future__ import annotations
 

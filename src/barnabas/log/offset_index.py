@@ -1,4 +1,4 @@
-"""`.index`: sparse map from offset to file position (facts: log-format section 5).
+"""`.index`: sparse map from offset to file position.
 
 An entry is (i32 last offset of a batch relative to the segment's base, i32 position of that
 batch), strictly increasing. One is due before a batch when more than `index.interval.bytes` were

@@ -1,4 +1,4 @@
-"""Reading batches back: one slice of one segment per call (facts: replication section 3.3).
+"""Reading batches back: one slice of one segment per call.
 
 A read first tries what is in the page cache, on the event loop. When a page is cold it turns into
 a `ColdRead`, which the caller runs on the executor, so that a reader of old gigabytes delays

@@ -1,4 +1,4 @@
-"""Which segments may go (facts: log-format section 12), and how they go."""
+"""Which segments may go, and how they go."""
 
 from __future__ import annotations
 

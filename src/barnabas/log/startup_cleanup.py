@@ -1,7 +1,6 @@
-"""The first look at a partition directory: leftovers of what was interrupted, and what remains.
+"""Finishes or undoes interrupted operations in a partition directory, and lists its segments.
 
-Every step can be interrupted and repeated: what a crash leaves is again something that one of
-these rules tidies to the same result.
+Every step is idempotent: after a crash in the middle, the next start reaches the same result.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from barnabas.ports import Disk
 
 
 def remove_leftovers(disk: Disk, directory: str) -> list[str]:
-    """Finish or undo what was interrupted (facts: log-format section 14); the names that remain.
+    """Finish or undo what was interrupted; the names that remain.
 
     `.deleted` goes. `.cleaned` goes: the cleaner had not finished. A `.swap` at or above the
     smallest `.cleaned` goes too (an interrupted split); any other `.swap` is complete, replaces

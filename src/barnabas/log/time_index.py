@@ -1,4 +1,4 @@
-"""`.timeindex`: sparse map from timestamp to offset (facts: log-format section 5).
+"""`.timeindex`: sparse map from timestamp to offset.
 
 An entry is (i64 largest timestamp so far, i32 last offset of the batch that holds it, relative
 to the base). One is added with an offset index entry when the timestamp grew, and one at roll and

@@ -1,4 +1,4 @@
-"""Offsets by time (facts: replication section 8). For ListOffsets; reads on the executor."""
+"""Offsets by time. For ListOffsets; reads on the executor."""
 
 from __future__ import annotations
 

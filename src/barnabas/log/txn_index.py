@@ -1,4 +1,4 @@
-"""`.txnindex`: the aborted transactions that end in a segment (facts: log-format section 5)."""
+"""`.txnindex`: the aborted transactions that end in a segment."""
 
 from __future__ import annotations
 

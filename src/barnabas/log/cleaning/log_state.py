@@ -1,4 +1,4 @@
-"""What the choice and the work have to know of a log."""
+"""Snapshots of a log's state, as input to the selection and to the compactor."""
 
 from __future__ import annotations
 

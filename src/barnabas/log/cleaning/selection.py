@@ -1,4 +1,4 @@
-"""Which log to clean next, and up to where. Pure: facts in, a choice out (Kafka's rules)."""
+"""Selects the log to compact next, and the range to compact, by Kafka's rules. Pure."""
 
 from __future__ import annotations
 

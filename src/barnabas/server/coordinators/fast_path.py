@@ -1,12 +1,12 @@
-"""Heartbeats and commits that a member of a classic group repeats, answered without decoding them.
+"""A fast path for the heartbeats and offset commits that members of classic groups repeat.
 
-The bytes of a request, or those before the offset of a commit, are looked up; what they stand for was
-learned when such a request was decoded for the first time. All that may have changed since is asked
-each time: authorizer, topics, shard, member, generation. A request that is not known, or is not in
-order, takes the long way (`handlers/heartbeat.py`, `handlers/offset_commit.py`).
+A request is looked up by its bytes (for a commit, those before the offset) instead of being decoded.
+The cache is filled when such a request is first decoded. Everything that may have changed since is
+checked each time: authorizer, topics, shard, member and generation. A miss or a failed check takes
+the normal path (`handlers/heartbeat.py`, `handlers/offset_commit.py`).
 
-Unlike there, the answer to a Heartbeat does not wait for what else was appended to the partition: it
-says only that a stable group is as its member knows it (so does Kafka, whose heartbeats only read).
+Here a Heartbeat does not wait for other records of its partition to commit: as in Kafka, it only
+confirms that a stable group is unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A request of a client that a coordinator answers, now or later."""
+"""Handles through which a coordinator answers a request, at once or when its records commit."""
 
 from __future__ import annotations
 

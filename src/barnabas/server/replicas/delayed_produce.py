@@ -1,4 +1,4 @@
-"""Produce requests on the way: what became of each partition, and the answer when the slowest is done."""
+"""`DelayedProduce`: the result of each partition of a Produce, answered when the slowest is done."""
 
 from __future__ import annotations
 

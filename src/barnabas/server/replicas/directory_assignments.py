@@ -1,8 +1,8 @@
-"""Which replica is in which log directory: what the metadata says, and what is on disk (KIP-858).
+"""Which log directory holds each replica, on disk and in the metadata (KIP-858).
 
-At the start directories that are not formatted are told apart (new ones, disks that are not mounted)
-and partitions that are found twice are sorted out. From then on the controller is told where each
-replica is, so that it knows what is gone when a directory fails.
+At the start, a new directory is told apart from an unmounted disk, and a partition found in two
+directories keeps one copy. After that each placement is reported to the controller, so that it knows
+which replicas are gone when a directory fails.
 """
 
 from __future__ import annotations

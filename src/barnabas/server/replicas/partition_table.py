@@ -1,4 +1,4 @@
-"""The partitions that this node holds, opened on first use."""
+"""`Partitions`: the table of this node's open partitions, which opens others on first use."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""A bound on the producers that all partitions of a node remember.
+"""A limit on the producers that all partitions of a node remember together.
 
-None is forgotten before its time, since its retries would be written twice: new ones are refused.
+A producer's state is never dropped early, because its retries would then be written twice. At the
+limit, new producers are refused instead.
 """
 
 from __future__ import annotations

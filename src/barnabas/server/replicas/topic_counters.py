@@ -1,4 +1,4 @@
-"""What went through each topic since the start."""
+"""Counters of events, bytes and requests for each topic, since the start."""
 
 from __future__ import annotations
 
