@@ -1,5 +1,6 @@
 """What `barnabas.Admin` takes and returns: `from barnabas.admin import NewTopic, ConfigResource, ...`."""
 
+from barnabas.client.admin.acls import AclBinding, AclBindingFilter
 from barnabas.client.admin.cluster import (
     BrokerDescription,
     ClusterDescription,
@@ -43,12 +44,17 @@ from barnabas.client.admin.transactions import (
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.offsets import OffsetAt
+from barnabas.security.acls import PatternType, Permission
 from barnabas.security.operations import Operation
+from barnabas.security.operations import ResourceType as AclResourceType
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 __all__ = [
     "ANY_NAME",
     "HIGH_WATERMARK",
+    "AclBinding",
+    "AclBindingFilter",
+    "AclResourceType",
     "ActiveProducer",
     "AdminError",
     "AlterOp",
@@ -81,6 +87,8 @@ __all__ = [
     "Operation",
     "PartitionDescription",
     "PartitionReassignment",
+    "PatternType",
+    "Permission",
     "QuorumDescription",
     "QuorumReplica",
     "QuotaAlteration",

@@ -13,7 +13,10 @@ import confluent_kafka
 import jwt
 import pytest
 from confluent_kafka import admin as rd
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import pkcs12
 
 from barnabas import Admin, AuthenticationFailed, Consumer, KafkaError, Producer, sync
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
@@ -360,3 +363,62 @@ def test_before_its_login_a_peer_gets_little(monkeypatch, caplog):
 def test_a_node_does_not_start_with_unusable_settings(change, sentence):
     with pytest.raises(ConfigError, match=sentence), Broker(node("SASL_SSL", **change)):
         pass
+
+
+def encrypted_stores(folder):
+    """The node's key as encrypted PEM and as PKCS12, and the CA as PKCS12."""
+    key = serialization.load_pem_private_key(NODE.key.encode(), None)
+    own, ca = (x509.load_pem_x509_certificate(each.certificate.encode()) for each in (NODE, CA))
+    locked = serialization.BestAvailableEncryption(b"changeit")
+    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, locked)
+    (folder / "key.pem").write_bytes(
+        b"\xef\xbb\xbf" + (pem + NODE.certificate.encode()).replace(b"\n", b"\r\n")
+    )
+    (folder / "key.jks").write_bytes(
+        pkcs12.serialize_key_and_certificates(b"k", key, own, None, locked)
+    )
+    (folder / "trust.p12").write_bytes(
+        pkcs12.serialize_key_and_certificates(b"k", None, None, [ca], locked)
+    )
+
+
+@pytest.mark.effect_of(
+    "ssl.key.password",
+    "ssl.keystore.password",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+)
+@pytest.mark.parametrize(
+    ("store", "password"), [("key.pem", "ssl.key.password"), ("key.jks", "ssl.keystore.password")]
+)
+def test_stores_with_passwords_and_a_choice_of_ciphers(tmp_path, store, password):
+    encrypted_stores(tmp_path)
+    stores = {
+        "ssl.keystore.location": str(tmp_path / store),
+        password: "changeit",
+        "ssl.truststore.location": str(tmp_path / "trust.p12"),
+        "ssl.truststore.password": "changeit",
+    }
+    limits = {
+        "ssl.enabled.protocols": "TLSv1.2",
+        "ssl.cipher.suites": "TLS_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    }
+    with Broker(
+        node("SSL", ssl_client_auth="required", ssl_truststore_certificates="") | stores | limits
+    ) as broker:
+        settings = {
+            "bootstrap.servers": broker.bootstrap_servers,
+            "security.protocol": "SSL",
+            **stores,
+        }
+        assert not connect(settings)
+        for other in (
+            {"ssl.enabled.protocols": "TLSv1.3"},
+            {"ssl.cipher.suites": "ECDHE-ECDSA-AES256-GCM-SHA384"},
+        ):
+            with pytest.raises(AuthenticationFailed, match="TLS failed"):
+                connect(settings | other)
+        with pytest.raises(AuthenticationFailed, match="password is wrong"):
+            connect(settings | {password: "wrong"})

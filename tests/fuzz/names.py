@@ -12,6 +12,7 @@ MODULES: Final = {
     "recovery": "tests.fuzz.targets",
     "follower": "tests.fuzz.targets",
     "framing": "tests.fuzz.serving",
+    **dict.fromkeys(("sasl", "jaas", "jks"), "tests.fuzz.security"),
     "short ways": "tests.fuzz.serving",
     "between nodes": "tests.fuzz.controller",
     "quorum": "tests.fuzz.quorum",

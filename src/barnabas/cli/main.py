@@ -29,6 +29,8 @@ _COMMANDS = {
         "Transactions: list, describe, find what hangs, abort.",
     ),
     "configs": ("barnabas.cli.commands.configs", "Describe and alter configs."),
+    "acls": ("barnabas.cli.commands.acls", "Decide who may do what."),
+    "users": ("barnabas.cli.commands.users", "Add and remove users that log in with SCRAM."),
     "quotas": ("barnabas.cli.commands.quotas", "Limit what clients may use."),
     "cluster": (
         "barnabas.cli.commands.cluster",

@@ -93,6 +93,8 @@ class Connection:
         self._rest: Timer | None = None
         self._rest_until_ms = 0
         self._held: list[Sequence[Buffer]] = []
+        #: The broker's certificate (DER), under TLS.
+        self.peer_certificate: bytes | None = None
         self._responses = 0
         self._peer_closed = False
         #: When to log in again (monotonic ms), and the requests that wait until that is done.
@@ -150,7 +152,7 @@ class Connection:
         from barnabas.host.tls import TlsStream
 
         context = await self._ports.executor.run(partial(client_context, settings))
-        return TlsStream(self, context, self.host)
+        return TlsStream(self, context, self.host, partial(setattr, self, "peer_certificate"))
 
     async def _log_in(self) -> None:
         settings = self._config.security.sasl

@@ -55,6 +55,15 @@ def issue(authority: Identity, name: str, hosts: Sequence[str] = (), days: int =
     return _identity(builder.sign(signer, hashes.SHA256()), key)
 
 
+def expiries(pem: str) -> list[tuple[str, int]]:
+    """Subject and end (ms since the epoch) of each certificate in a PEM text."""
+    found = x509.load_pem_x509_certificates(pem.encode())
+    return [
+        (each.subject.rfc4514_string(), int(each.not_valid_after_utc.timestamp() * 1000))
+        for each in found
+    ]
+
+
 def _builder(name: str, key: ec.EllipticCurvePrivateKey, days: int) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (

@@ -61,7 +61,7 @@ def test_what_asks_for_nothing_changes_nothing(kind: str) -> None:
 @pytest.mark.parametrize(
     ("kind", "name", "value", "told"),
     [
-        ("producer", "security.protocol", "SASL_SSL", "TLS and SASL are not built yet"),
+        ("producer", "sasl.oauthbearer.assertion.file", "f", "get the token in oauth_cb"),
         ("producer", "partitioner.class", "com.example.Mine", "choose one by"),
         ("producer", "interceptor.classes", ["com.example.Mine"], "around the calls"),
         ("producer", "transaction.two.phase.commit.enable", True, "leave it out"),

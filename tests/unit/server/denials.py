@@ -19,9 +19,12 @@ from barnabas.wire.messages import (
     alter_configs_request,
     alter_partition_reassignments_request,
     alter_replica_log_dirs_request,
+    alter_user_scram_credentials_request,
     api_versions_request,
+    create_acls_request,
     create_partitions_request,
     create_topics_request,
+    delete_acls_request,
     delete_records_request,
     delete_topics_request,
     describe_client_quotas_request,
@@ -343,7 +346,46 @@ def _between_nodes(key: int) -> Build:
     return build
 
 
+def _create_acls(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+    m = create_acls_request
+    yield Denial(
+        m.CreateAclsRequest([m.AclCreation(2, "t", 3, "User:a", "*", 3, 3)]), (CLUSTER_DENIED,)
+    )
+
+
+def _describe_acls(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+    yield Denial(API[29].request(1, None, 1, None, None, 1, 1), (CLUSTER_DENIED,))
+
+
+def _delete_acls(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+    m = delete_acls_request
+    yield Denial(
+        m.DeleteAclsRequest([m.DeleteAclsFilter(1, None, 1, None, None, 1, 1)]), (CLUSTER_DENIED,)
+    )
+
+
+def _alter_scram(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+    m = alter_user_scram_credentials_request
+    new = m.ScramCredentialUpsertion("u", 1, 4096, b"salt", bytes(32))
+    yield Denial(m.AlterUserScramCredentialsRequest([], [new]), (CLUSTER_DENIED,))
+
+
+def _sasl(key: int) -> Build:
+    """They need no right. On a listener without SASL they get ILLEGAL_SASL_STATE."""
+
+    def build(_world: World, _version: int, _listener: str) -> Iterator[Denial]:
+        yield Denial(API[key].request(), (34,))
+
+    return build
+
+
 DENIALS: dict[int, Build] = {
+    17: _sasl(17),
+    29: _describe_acls,
+    30: _create_acls,
+    31: _delete_acls,
+    36: _sasl(36),
+    51: _alter_scram,
     **{
         key: _between_nodes(key) for key in (52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 80, 81, 82)
     },

@@ -35,6 +35,9 @@ class Switch:
         """Everything, or nothing."""
         return self.on and self.but != (resource_type.name, resource_name)
 
+    def authorize_any(self, *_):
+        return self.on
+
 
 def state(s: Session) -> object:
     """What a request could have an effect on: metadata, log ends, configs, producer ids, sessions."""

@@ -18,10 +18,12 @@ from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import DEFAULT_PORT, examples, format_address, parse_pairs
 from barnabas.cli.output import counted, note
 from barnabas.cli.properties_file import load_properties
+from barnabas.cli.secure import ADMIN_FILE, is_secured, secured, write_admin_file, write_private
 from barnabas.config import support
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.cluster import cluster_properties
 from barnabas.config.own import METRICS_LISTENER
+from barnabas.config.properties import dump
 from barnabas.host import run
 from barnabas.host.children import free_ports, start_child
 
@@ -79,12 +81,18 @@ class LocalNode(NamedTuple):
     metavar="KEY=VALUE",
     help="Any config, for every node. Repeatable.",
 )
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="TLS, logins and ACLs. Puts a CA and an admin user into --data, for good.",
+)
 def command(
     nodes: int | None,
     data: str,
     port: int | None,
     metrics_port: int | None,
     overrides: tuple[str, ...],
+    secure: bool,
 ) -> None:
     """Start a cluster on this machine, one process for each node.
 
@@ -94,7 +102,10 @@ def command(
     """
     given = parse_pairs(overrides, "--override")
     try:
-        cluster = _prepare(Path(data).absolute(), nodes, port, given)
+        root = Path(data).absolute()
+        cluster = _prepare(root, nodes, port, given)
+        if secure or is_secured(root):
+            cluster = _secure(cluster, root, given)
     except OSError as error:
         raise Failure(
             f"Cannot use {error.filename}: {error.strerror}.", Exit.CANNOT_START
@@ -142,6 +153,19 @@ def _prepare(
         file.write_text("".join(lines), encoding="ascii")
     _format(found)
     return found
+
+
+def _secure(cluster: Sequence[LocalNode], root: Path, overrides: dict[str, str]) -> list[LocalNode]:
+    """Rewrite the nodes' files with the security settings, which hold passwords."""
+    nodes = []
+    for node in cluster:
+        before = load_properties(str(node.file))
+        properties = secured(before, root)
+        nodes.append(_node(node.file, properties, overrides))
+        if properties != before:
+            write_private(node.file, dump(properties))
+    write_admin_file(root, ",".join(node.address for node in nodes))
+    return nodes
 
 
 def _escaped(value: str) -> str:
@@ -249,6 +273,10 @@ class _Supervisor:
     def _screen(self) -> str:
         bootstrap = ",".join(node.address for node in self._cluster)
         first, program = self._cluster[0], program_name(sys.argv[0])
+        root = first.file.parent.parent
+        login = (
+            f"\n  export BARNABAS_COMMAND_CONFIG={root / ADMIN_FILE}" if is_secured(root) else ""
+        )
         rows = "\n".join(
             f"  node {node.config.node_id}  {node.address}  "
             f"pid {self._processes[node.config.node_id].pid}  "
@@ -258,11 +286,11 @@ class _Supervisor:
         return f"""\
 {click.style(f"Barnabas {__version__}", bold=True)}: {counted(len(self._cluster), "node")}
 {rows}
-  data    {first.file.parent.parent}
+  data    {root}
 
 Bootstrap servers: {click.style(bootstrap, bold=True)}
 
-Next:
+Next:{login}
   {program} topics create orders --partitions 6 -b {bootstrap}
   kill -9 {self._processes[1].pid}
   {program} cluster describe -b {bootstrap}

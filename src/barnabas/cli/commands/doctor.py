@@ -11,6 +11,7 @@ import click
 from barnabas import __version__
 from barnabas.cli.doctor import configuration, machine
 from barnabas.cli.doctor.findings import Finding, Level, error
+from barnabas.cli.doctor.security import judge_security
 from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit
 from barnabas.cli.node_config import DEFAULT_DATA, StartOptions, node_properties
@@ -114,6 +115,7 @@ def _before_a_start(properties: dict[str, str]) -> Iterator[Finding]:
                 )
     clock = preflight.look_at_clock()
     if config is not None:
+        yield from judge_security(config, clock.wall_ms)
         yield from machine.judge_disks(disks, clock.wall_ms)
     yield from machine.judge_clock(clock)
     yield from machine.judge_limits(preflight.look_at_limits())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -19,15 +19,17 @@ from barnabas.config.broker import BrokerConfig
 from barnabas.host import new_event_loop, open_ports
 from barnabas.host.random_ import HostRandom
 from barnabas.log.directory import BadDirectory
-from barnabas.metadata.features import METADATA_VERSION
+from barnabas.metadata.features import METADATA_VERSION, MV_SCRAM
 from barnabas.metadata.releases import formatted_levels, release_level, release_name
 from barnabas.server.storage.formatting import (
     Formatted,
     Plan,
     format_node,
+    parse_scram,
     parse_voters,
     standalone,
 )
+from barnabas.wire.message import Message
 from barnabas.wire.messages.voters_record import VotersRecord
 
 
@@ -71,6 +73,14 @@ from barnabas.wire.messages.voters_record import VotersRecord
     is_flag=True,
     help="This node joins a dynamic quorum that exists.",
 )
+@click.option(
+    "--add-scram",
+    "-S",
+    "scram",
+    multiple=True,
+    metavar="SCRAM-SHA-256=[name=NAME,password=PASSWORD]",
+    help="A first user; give every controller the same. Repeatable.",
+)
 def command(
     config: str | None,
     data: str | None,
@@ -81,6 +91,7 @@ def command(
     alone: bool,
     initial_controllers: str | None,
     joining: bool,
+    scram: tuple[str, ...],
 ) -> None:
     """Format the directories of a node before its first start, as Kafka's storage tool does.
 
@@ -118,7 +129,13 @@ def command(
             "running cluster.",
         )
     cluster_id = format_directories(
-        node, cluster_id, levels, voters, ignore_formatted=ignore_formatted, on_formatted=_tell
+        node,
+        cluster_id,
+        levels,
+        voters,
+        _credentials(scram, levels),
+        ignore_formatted=ignore_formatted,
+        on_formatted=_tell,
     )
     click.echo(f"Cluster id: {cluster_id}")
     note(f"metadata.version {release_name(levels[METADATA_VERSION])}")
@@ -129,6 +146,7 @@ def format_directories(
     cluster_id: str | None,
     levels: Mapping[str, int],
     voters: VotersRecord | None = None,
+    credentials: Sequence[Message] = (),
     *,
     ignore_formatted: bool,
     on_formatted: Callable[[Formatted], None] = lambda _: None,
@@ -139,7 +157,7 @@ def format_directories(
         try:
             return format_node(
                 config,
-                Plan(cluster_id, levels, voters),
+                Plan(cluster_id, levels, voters, credentials),
                 ports.disk,
                 ports.clock,
                 ports.random,
@@ -180,6 +198,15 @@ def _levels(release: str | None, features: tuple[str, ...], *, dynamic: bool) ->
         return formatted_levels(level, wanted, dynamic=dynamic)
     except ValueError as error:
         raise Failure(str(error), Exit.USAGE) from None
+
+
+def _credentials(texts: Sequence[str], levels: Mapping[str, int]) -> list[Message]:
+    if texts and levels[METADATA_VERSION] < MV_SCRAM:
+        raise Failure("--add-scram needs --release-version 3.5 or later.", Exit.USAGE)
+    try:
+        return [parse_scram(text, HostRandom()) for text in texts]
+    except ValueError as error:
+        raise Failure(f"--add-scram: {error}.", Exit.USAGE) from None
 
 
 def _voters(

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,6 +23,7 @@ from barnabas.cli.node_config import (
 )
 from barnabas.cli.options import DEFAULT_PORT, examples, format_address, parse_pairs
 from barnabas.cli.properties_file import load_properties
+from barnabas.cli.secure import is_secured, secured, write_admin_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -45,6 +47,7 @@ log = logging.getLogger("barnabas.cli")
         "barnabas start",
         "barnabas start --data /var/lib/barnabas --port 19092",
         "barnabas start --config server.properties",
+        "barnabas start --secure --host 0.0.0.0 --advertise broker.example.com:9092",
         "barnabas start --host 0.0.0.0 --advertise broker.example.com:9092",
         "barnabas start --override barnabas.ack.mode=page-cache --override num.partitions=6",
         "barnabas start --metrics-port 9404   # http://localhost:9404/metrics",
@@ -78,6 +81,11 @@ log = logging.getLogger("barnabas.cli")
 @click.option(
     "--override", "overrides", multiple=True, metavar="KEY=VALUE", help="Any config. Repeatable."
 )
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="TLS, logins and ACLs. Puts a CA and an admin user into the data directory, for good.",
+)
 @click.option("--log-format", type=click.Choice(["human", "json"]), default="human")
 @click.option(
     "--log-level",
@@ -94,6 +102,7 @@ def command(
     advertise: str | None,
     metrics_port: int | None,
     overrides: tuple[str, ...],
+    secure: bool,
     log_format: str,
     log_level: str,
 ) -> None:
@@ -117,7 +126,15 @@ def command(
     if from_env:
         file, cluster_id, options = _with_environment(file, options)
     properties = node_properties(file, options, os.path.abspath(DEFAULT_DATA))
+    folder = _first_directory(properties)
+    if secure or is_secured(folder):
+        properties = secured(properties, folder)
     _run(properties, log_format, cluster_id)
+
+
+def _first_directory(properties: Mapping[str, str]) -> Path:
+    named = properties.get("log.dirs") or properties.get("log.dir") or DEFAULT_DATA
+    return Path(named.split(",")[0].strip()).absolute()
 
 
 def _with_environment(
@@ -270,6 +287,10 @@ def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
     host, port = node.address
     address = format_address(host, port)
     directories = ", ".join(config.log_dirs)
+    near = "localhost" if host in ("::", "0.0.0.0") else host
+    folder, admin_file = _first_directory(config.static), None
+    if is_secured(folder):
+        admin_file = write_admin_file(folder, format_address(near, port))
     if log_format == "json":
         import json
 
@@ -284,14 +305,19 @@ def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
         }
         if node.monitor_address is not None:
             facts["metrics"] = format_address(*node.monitor_address)
+        if admin_file is not None:
+            facts["client_config"] = str(admin_file)
         return json.dumps(facts)
-    near = "localhost" if host in ("::", "0.0.0.0") else host
     at = "" if port == DEFAULT_PORT else f" -b {format_address(near, port)}"
     promise = _PROMISES[config.ack_mode]
     monitor = ""
     if node.monitor_address is not None:
         monitor = f"\n  metrics     http://{format_address(*node.monitor_address)}/metrics"
     program = program_name(sys.argv[0])
+    login = ""
+    if admin_file is not None:
+        at, login = "", f"\n  export BARNABAS_COMMAND_CONFIG={admin_file}"
+        monitor += f"\n  security    SASL_SSL, deny by default; clients trust {folder / 'ca.pem'}"
     if "broker" not in config.process_roles:
         return (
             f"Barnabas {__version__} is controller {config.node_id} of cluster {node.cluster_id}, "
@@ -303,7 +329,7 @@ def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
   cluster id  {node.cluster_id}
   acks        {config.ack_mode}: {promise}{monitor}
 
-Next:
+Next:{login}
   {program} topics create orders{at}
   echo hello | {program} produce orders{at}
   {program} consume orders{at}

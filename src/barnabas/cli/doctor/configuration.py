@@ -72,21 +72,6 @@ def judge_listeners(config: BrokerConfig) -> Iterator[Finding]:
         advertised = told.get(listener.name)
         open_ = listener.everywhere or not is_loopback(listener.host)
         yield from _told(listener, advertised, open_=open_)
-        if open_:
-            yield warning(
-                LISTENERS,
-                f"{listener}: whoever reaches it may read, write and delete everything; there is no "
-                "TLS, no login and no authorizer here.",
-                "Bind it to a private address, or let a firewall decide who reaches it.",
-            )
-    for listener in config.controller_listeners:
-        if listener.everywhere or not is_loopback(listener.host):
-            yield warning(
-                LISTENERS,
-                f"{listener}: the controller is reachable from other machines; a node alone needs "
-                "that from nobody.",
-                f"Listen on {listener.name}://localhost:{listener.port}.",
-            )
     metrics = config.metrics_listener
     if metrics is not None and (not metrics[0] or not is_loopback(metrics[0])):
         yield note(LISTENERS, "metrics are readable for everybody who reaches their port")

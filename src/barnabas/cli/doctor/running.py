@@ -16,6 +16,7 @@ from barnabas.cli.cluster_state import (
     with_fenced,
 )
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
+from barnabas.cli.doctor.security import look_at_security
 from barnabas.cli.options import format_address
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import BrokerDescription, QuorumDescription
@@ -47,6 +48,7 @@ class Seen(NamedTuple):
     """The address at which it answered."""
     fenced: Sequence[BrokerDescription] = ()
     quorum: QuorumDescription | str | None = None
+    security: Sequence[Finding] = ()
 
 
 async def look_at_cluster(cluster: Cluster) -> Seen:
@@ -87,6 +89,7 @@ async def look_at_cluster(cluster: Cluster) -> Seen:
         format_address(seed.host, seed.port),
         [each for each in (await with_fenced(admin)).brokers if each.fenced],
         await quorum_or_reason(admin),
+        [] if unreachable else await look_at_security(cluster, described.brokers, configs),
     )
 
 
@@ -120,6 +123,7 @@ def judge_cluster(seen: Seen) -> Iterator[Finding]:
         )
     if seen.quorum is not None:
         yield from _quorum(seen.quorum)
+    yield from seen.security
     yield from _topics(seen)
     for directory in seen.directories:
         yield from _directory(directory)

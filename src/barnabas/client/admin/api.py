@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from types import TracebackType
 
+from barnabas.client.admin.acls import Acls
 from barnabas.client.admin.calls import AdminConfig, Calls
 from barnabas.client.admin.cluster import ClusterCalls
 from barnabas.client.admin.configs import Configs
@@ -33,6 +34,7 @@ class Admin(
     Replicas,
     Quotas,
     Credentials,
+    Acls,
 ):
     """Administers a Kafka cluster.
 

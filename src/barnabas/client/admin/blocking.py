@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from barnabas.client.admin.acls import AclBinding, AclBindingFilter
 from barnabas.client.admin.blocking_base import BlockingAdmin
 from barnabas.client.admin.cluster import (
     ClusterDescription,
@@ -12,7 +13,7 @@ from barnabas.client.admin.cluster import (
     QuorumDescription,
 )
 from barnabas.client.admin.configs import ConfigChange, ConfigEntry, ConfigResource, ResourceType
-from barnabas.client.admin.credentials import ScramCredential
+from barnabas.client.admin.credentials import ScramCredential, ScramMechanism
 from barnabas.client.admin.group_offsets import LEAVE_REASON, Committed
 from barnabas.client.admin.groups import GroupDescription, GroupListing
 from barnabas.client.admin.quotas import AnyName, EntityQuotas, QuotaAlteration
@@ -525,3 +526,34 @@ class Admin(BlockingAdmin):
         return self._call(
             lambda admin: admin.describe_user_scram_credentials(users, timeout_ms=timeout_ms)
         )
+
+    def alter_user_scram_credentials(
+        self,
+        passwords: Mapping[str, str | None],
+        mechanism: ScramMechanism = ScramMechanism.SCRAM_SHA_512,
+        *,
+        iterations: int = 4096,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """As `barnabas.Admin.alter_user_scram_credentials`."""
+        self._call(
+            lambda admin: admin.alter_user_scram_credentials(
+                passwords, mechanism, iterations=iterations, timeout_ms=timeout_ms
+            )
+        )
+
+    def describe_acls(
+        self, wanted: AclBindingFilter | None = None, *, timeout_ms: int | None = None
+    ) -> list[AclBinding]:
+        """As `barnabas.Admin.describe_acls`."""
+        return self._call(lambda admin: admin.describe_acls(wanted, timeout_ms=timeout_ms))
+
+    def create_acls(self, acls: Iterable[AclBinding], *, timeout_ms: int | None = None) -> None:
+        """As `barnabas.Admin.create_acls`."""
+        self._call(lambda admin: admin.create_acls(acls, timeout_ms=timeout_ms))
+
+    def delete_acls(
+        self, filters: Iterable[AclBindingFilter], *, timeout_ms: int | None = None
+    ) -> list[AclBinding]:
+        """As `barnabas.Admin.delete_acls`."""
+        return self._call(lambda admin: admin.delete_acls(filters, timeout_ms=timeout_ms))

@@ -1,16 +1,26 @@
-"""Administration of credentials: what is known of users' SCRAM credentials (KIP-554)."""
+"""Administration of users' SCRAM credentials (KIP-554)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import partial
 
 from barnabas.client.admin.base import Area, check, failure, strings
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.progress import Failure
-from barnabas.client.admin.routes import any_node
+from barnabas.client.admin.routes import any_node, controller
+from barnabas.security.scram import BY_NUMBER, MAX_ITERATIONS, MIN_ITERATIONS
+from barnabas.wire.messages.alter_user_scram_credentials_request import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+from barnabas.wire.messages.alter_user_scram_credentials_response import (
+    AlterUserScramCredentialsResponse,
+)
 from barnabas.wire.messages.describe_user_scram_credentials_request import (
     DescribeUserScramCredentialsRequest,
     UserName,
@@ -65,6 +75,51 @@ class Credentials(Area):
         if failures:
             raise AdminError(failures, known)
         return known
+
+    async def alter_user_scram_credentials(
+        self,
+        passwords: Mapping[str, str | None],
+        mechanism: ScramMechanism = ScramMechanism.SCRAM_SHA_512,
+        *,
+        iterations: int = 4096,
+        timeout_ms: int | None = None,
+    ) -> None:
+        """Set users' passwords for one mechanism; None deletes one. Passwords are hashed here.
+
+        Raises `AdminError` by user, and `ValueError` for an empty password or iterations out of range.
+        """
+        if mechanism not in BY_NUMBER or not MIN_ITERATIONS <= iterations <= MAX_ITERATIONS:
+            raise ValueError(
+                f"SCRAM takes SHA-256 or SHA-512, and {MIN_ITERATIONS} to {MAX_ITERATIONS} iterations"
+            )
+        if "" in passwords.values():
+            raise ValueError("a password is empty")
+        ports, upsertions = self._calls().cluster.ports, {}
+        for user, password in passwords.items():
+            if password is not None:
+                salt = ports.random.bytes(32)
+                salted = await ports.executor.run(
+                    partial(BY_NUMBER[mechanism].salted, password, salt, iterations)
+                )
+                upsertions[user] = ScramCredentialUpsertion(
+                    user, mechanism, iterations, salt, salted
+                )
+
+        async def ask(attempt: Attempt, users: list[str]) -> dict[str, Failure | None]:
+            request = AlterUserScramCredentialsRequest(
+                [
+                    ScramCredentialDeletion(user, mechanism)
+                    for user in users
+                    if user not in upsertions
+                ],
+                [upsertions[user] for user in users if user in upsertions],
+            )
+            answer = await attempt.ask(request, AlterUserScramCredentialsResponse)
+            return {
+                each.user: failure(each.error_code, each.error_message) for each in answer.results
+            }
+
+        await self._calls().each(passwords, ask, route=controller, timeout_ms=timeout_ms)
 
 
 async def _ask(

@@ -28,9 +28,9 @@ async def handle(
     """Set and remove the credentials of users."""
     if not broker.allowed.cluster(request, Operation.ALTER):
         return refusal(
-            message, KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
+            message, 0, KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
         )
     try:
         return await broker.submit(lambda image: alter_scram_credentials(image, message))
     except KafkaError as error:
-        return refusal(message, error)
+        return refusal(message, 0, error)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -10,10 +12,12 @@ from barnabas.log.directory import BadDirectory, LogDirectory, MetaProperties
 from barnabas.log.names import LOG
 from barnabas.metadata.bootstrap import bootstrap_records
 from barnabas.metadata.features import KRAFT_VERSION, METADATA_VERSION, supported_features
+from barnabas.metadata.record_types import UserScramCredentialRecord
 from barnabas.metadata.snapshot import write_snapshot
 from barnabas.ports import Clock, Disk, Random
 from barnabas.records.control import ControlType
 from barnabas.replication.metadata_files import BOOTSTRAP_SNAPSHOT, write_snapshot_file
+from barnabas.security.scram import MAX_ITERATIONS, MECHANISMS, MIN_ITERATIONS
 from barnabas.server.storage.directories import (
     METADATA_DIRECTORY,
     format_directory,
@@ -41,6 +45,8 @@ class Plan(NamedTuple):
     cluster_id: str | None
     levels: Mapping[str, int]
     voters: VotersRecord | None
+    #: The first SCRAM users.
+    credentials: Sequence[Message] = ()
 
 
 class Formatted(NamedTuple):
@@ -68,6 +74,34 @@ def parse_voters(text: str, listener: str) -> VotersRecord:
     if not voters or len({voter.voter_id for voter in voters}) < len(voters):
         raise ValueError(f"{text!r} names no voter, or one twice")
     return VotersRecord(voters=voters)
+
+
+def parse_scram(text: str, random: Random) -> Message:
+    """A credential from `SCRAM-SHA-256=[name=alice,password=secret]`, as Kafka's storage tool takes
+    it. Raises ValueError, which quotes no value."""
+    found = re.fullmatch(r"\s*([A-Z0-9-]+)=\[(.*)\]\s*", text, re.DOTALL)
+    if found is None or found[1] not in MECHANISMS:
+        raise ValueError("it takes SCRAM-SHA-256=[name=NAME,password=PASSWORD], or SCRAM-SHA-512")
+    mechanism, values = MECHANISMS[found[1]], {}
+    for key, quoted, bare in re.findall(r'\s*([^=,]*)(?:="([^"]*)"|=([^,]*))?(?:,|$)', found[2])[
+        :-1
+    ]:
+        if key not in ("name", "password", "iterations", "salt", "saltedpassword"):
+            raise ValueError("the keys are name, password, iterations, salt and saltedpassword")
+        values[key] = quoted or bare
+    if not values.get("name") or not (
+        values.get("password") or (values.get("saltedpassword") and values.get("salt"))
+    ):
+        raise ValueError("it needs name, and password or saltedpassword with salt")
+    iterations = values.get("iterations", str(MIN_ITERATIONS))
+    if not _number(iterations, MAX_ITERATIONS) or int(iterations) < MIN_ITERATIONS:
+        raise ValueError(f"iterations must be {MIN_ITERATIONS} to {MAX_ITERATIONS}")
+    salt = b64decode(values.get("salt", ""), validate=True) or random.bytes(32)
+    salted = b64decode(values.get("saltedpassword", ""), validate=True) or mechanism.salted(
+        values["password"], salt, int(iterations)
+    )
+    credential = mechanism.credential(salted, salt, int(iterations))
+    return UserScramCredentialRecord(values["name"], mechanism.number, **credential._asdict())
 
 
 def _parse(text: str, listener: str) -> Voter:
@@ -174,7 +208,8 @@ def _format(
 
 def _bootstrap(plan: Plan) -> Sequence[Message]:
     """kraft.version has no record of its own among these: it is a control record."""
-    return bootstrap_records({n: v for n, v in plan.levels.items() if n != KRAFT_VERSION})
+    levels = {n: v for n, v in plan.levels.items() if n != KRAFT_VERSION}
+    return [*bootstrap_records(levels), *plan.credentials]
 
 
 def _write_voters(

@@ -1,0 +1,118 @@
+"""Judges who can use a node without a login, and how long certificates last."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from barnabas.cli.doctor.configuration import is_loopback
+from barnabas.cli.doctor.findings import Finding, error, ok, warning
+from barnabas.cli.options import format_address
+from barnabas.client.admin.cluster import BrokerDescription
+from barnabas.client.admin.configs import ConfigEntry
+from barnabas.client.cluster import Cluster
+from barnabas.client.connection import Connection
+from barnabas.config.broker import BrokerConfig
+from barnabas.config.listener_security import authenticates, listener_settings
+from barnabas.security.errors import SecurityConfigError
+from barnabas.security.settings import tls_settings
+
+AREA: Final = "security"
+WARN_DAYS: Final = 30
+DAY_MS: Final = 86_400_000
+
+
+def judge_security(config: BrokerConfig, now_ms: int) -> Iterator[Finding]:
+    """The listeners of a node that is not started. Reads its key stores."""
+    for listener in config.listeners:
+        if listener.everywhere or not is_loopback(listener.host):
+            yield from judge_exposure(
+                str(listener),
+                listener.protocol,
+                authenticates(config, listener.name),
+                bool(config.get_str("authorizer.class.name")),
+            )
+        if listener.protocol.endswith("SSL"):
+            from barnabas.host.certificates import expiries
+            from barnabas.host.keystores import identity_pem
+            from barnabas.server.security.listener_security import tls_context
+
+            try:
+                tls_context(config, listener.name)
+                chain = identity_pem(tls_settings(listener_settings(config, listener.name)))
+            except SecurityConfigError as failure:
+                yield error(AREA, f"{listener}: {failure}", "A node does not start with it.")
+            else:
+                for subject, end_ms in expiries(chain or ""):
+                    yield judge_certificate(str(listener), subject, end_ms - now_ms)
+
+
+async def look_at_security(
+    cluster: Cluster,
+    brokers: Sequence[BrokerDescription],
+    configs: Mapping[int, Sequence[ConfigEntry]],
+) -> list[Finding]:
+    """The listener of a running cluster that this client has reached."""
+    tls, sasl = cluster.config.security.tls, cluster.config.security.sasl
+    protocol = ("SASL_" if sasl else "") + ("SSL" if tls else "PLAINTEXT")
+    login = bool(sasl or (tls and (tls.keystore_location or tls.key_location or tls.key_pem)))
+    findings: list[Finding] = []
+    for broker in brokers:
+        where = f"broker {broker.id} at {format_address(broker.host, broker.port)}"
+        if not is_loopback(broker.host):
+            open_ = any(
+                e.name == "authorizer.class.name" and not e.value
+                for e in configs.get(broker.id, ())
+            )
+            findings += judge_exposure(where, protocol, login, not open_)
+        if tls is not None:
+            from ssl import DER_cert_to_PEM_cert
+
+            from barnabas.host.certificates import expiries
+
+            connection = await Connection.open(
+                cluster.ports, cluster.config, broker.host, broker.port
+            )
+            connection.close()
+            ((subject, end_ms),) = expiries(
+                DER_cert_to_PEM_cert(connection.peer_certificate or b"")
+            )
+            findings.append(
+                judge_certificate(where, subject, end_ms - cluster.ports.clock.wall_ms())
+            )
+    return findings
+
+
+def judge_exposure(
+    listener: str, protocol: str, login: bool, authorizer: bool
+) -> Iterator[Finding]:
+    """A listener that other machines can reach."""
+    if not login:
+        yield warning(
+            AREA,
+            f"{listener}: anyone who reaches it can use it without a login.",
+            "Start with --secure, set up SASL_SSL (docs/security.md), or bind it to localhost.",
+        )
+    elif protocol == "SASL_PLAINTEXT":
+        yield warning(AREA, f"{listener}: logins and records are not encrypted.", "Use SASL_SSL.")
+    elif not authorizer:
+        yield warning(
+            AREA,
+            f"{listener}: every user who logs in may do everything.",
+            "Set authorizer.class.name and super.users, then add ACLs.",
+        )
+    else:
+        yield ok(AREA, f"{listener}: encrypted, with logins and ACLs")
+
+
+def judge_certificate(where: str, subject: str, left_ms: int) -> Finding:
+    """One certificate, by the time that it has left."""
+    text, fix = (
+        f"{where}: the certificate {subject}",
+        "Replace the key store; the node reloads it without a restart.",
+    )
+    if left_ms <= 0:
+        return error(AREA, f"{text} has expired.", fix)
+    if left_ms < WARN_DAYS * DAY_MS:
+        return warning(AREA, f"{text} expires in {left_ms // DAY_MS} days.", fix)
+    return ok(AREA, f"{text} is valid for {left_ms // DAY_MS} more days")

@@ -1,0 +1,201 @@
+"""`--secure`, `barnabas users`, `barnabas acls`, and logins between the nodes of a cluster."""
+
+import json
+import stat
+import threading
+import time
+from base64 import b64encode
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import jwt
+import pytest
+
+from barnabas import sync
+from barnabas.admin import AclBinding, AclResourceType, NewTopic, Operation
+from barnabas.cli.doctor.findings import Level
+from barnabas.cli.doctor.security import judge_security
+from barnabas.config.broker import BrokerConfig, default_properties
+from barnabas.config.listener_security import STANDARD_AUTHORIZER
+from barnabas.host.certificates import issue
+from barnabas.testing import Cluster
+from tests.e2e.node import Node, Shell, until
+from tests.e2e.test_security import CA, PASSWORD, SIGNER, USERS, client, node, round_trip, token
+
+
+def test_secure_in_one_command(tmp_path):
+    data = tmp_path / "data"
+    started = Node(data, "--secure")
+    assert started.stop() == 0
+    started = Node(data)  # it stays secure
+    try:
+        barnabas, file = Shell(started.address), started.facts["client_config"]
+        for name in (file, data / "ca.key", data / "node.pem", data / "security.properties"):
+            assert stat.S_IMODE((data / name).stat().st_mode) == 0o600
+        assert "speaks TLS" in barnabas.fail("topics", "list")[1]
+        admin = ("--command-config", file)
+        alice = (
+            *admin,
+            "-X",
+            "sasl.mechanism=SCRAM-SHA-512",
+            "-X",
+            "sasl.username=alice",
+            "-X",
+            "sasl.password=é",
+        )
+        barnabas("users", "set", "alice", *admin, stdin="\ufeffé\r\n".encode())
+        assert [each["user"] for each in barnabas.json("users", "list", *admin)] == ["alice"] * 2
+        assert "AUTHORIZATION_FAILED" in barnabas.fail("topics", "create", "shop.a", *alice)[1]
+        barnabas(
+            "acls",
+            "add",
+            "--user",
+            "alice",
+            "--producer",
+            "--consumer",
+            "--topic",
+            "shop.",
+            "--group",
+            "g",
+            "--prefix",
+            *admin,
+        )
+        barnabas("produce", "shop.a", *alice, stdin=b"hello\n")
+        assert barnabas("consume", "shop.a", *alice) == b"hello\n"
+        applying = barnabas.json("acls", "list", "--topic", "shop.a", *admin)
+        assert [each["operation"] for each in applying] == ["read", "write", "create", "describe"]
+        assert "--yes" in barnabas.fail("acls", "remove", "--user", "alice", *admin)[1]
+        barnabas("acls", "remove", "--user", "alice", "--yes", *admin)
+        assert barnabas.json("acls", "list", *admin) == []
+        barnabas("users", "delete", "alice", *admin)
+        assert "wrong user name or password" in barnabas.fail("topics", "list", *alice)[1]
+    finally:
+        assert started.stop() == 0
+
+
+def test_format_adds_the_first_users(tmp_path):
+    data = tmp_path / "data"
+    barnabas = Shell("localhost:1")
+    words = ("format", "--data", str(data), "--add-scram")
+    assert "hunter2" not in barnabas.fail(*words, "SCRAM-SHA-256=[name=a,hunter2]")[1]
+    barnabas(*words, 'SCRAM-SHA-256=[name="a",password="x,y=z",iterations=8192]')
+    settings = (
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "sasl.enabled.mechanisms=SCRAM-SHA-256",
+    )
+    started = Node(data, *(f"--override={each}" for each in settings))
+    try:
+        login = {"sasl_mechanism": "SCRAM-SHA-256", "sasl_username": "a", "sasl_password": "x,y=z"}
+        with sync.Admin(
+            bootstrap_servers=started.address, security_protocol="SASL_PLAINTEXT", **login
+        ) as admin:
+            assert admin.describe_user_scram_credentials()["a"][0].iterations == 8192
+    finally:
+        assert started.stop() == 0
+
+
+@pytest.fixture
+def provider():
+    """An identity provider: tokens for the client `id`, with the user in the claim `who`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        fetched = 0
+
+        def do_GET(self):
+            Handler.fetched += 1
+            key = jwt.algorithms.RSAAlgorithm.to_jwk(SIGNER.public_key(), as_dict=True)
+            self.answer(200, {"keys": [{**key, "kid": "one"}]})
+
+        def do_POST(self):
+            form = self.rfile.read(int(self.headers["Content-Length"]))
+            known = self.headers["Authorization"] == f"Basic {b64encode(b'id:secret').decode()}"
+            good = known and form == b"grant_type=client_credentials&scope=brokers"
+            # Issued a minute ahead, which only the configured skew allows.
+            issued = token("other", who="admin", iat=int(time.time()) + 60)
+            self.answer(200 if good else 401, {"access_token": issued} if good else {})
+
+        def answer(self, status, body):
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(json.dumps(body).encode())
+
+        def log_message(self, *_):
+            pass
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        Handler.url = f"http://127.0.0.1:{server.server_port}"
+        yield Handler
+        server.shutdown()
+
+
+@pytest.mark.effect_of(
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.sub.claim.name",
+    "sasl.oauthbearer.clock.skew.seconds",
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+    "ssl.endpoint.identification.algorithm",
+    "security.inter.broker.protocol",
+)
+def test_nodes_log_in_to_each_other_and_forward_the_clients_principal(provider, monkeypatch):
+    monkeypatch.setattr("barnabas.server.security.listener_security.RELOAD_MS", 200)
+    nameless = issue(CA, "node")
+    settings = node(
+        "SASL_SSL",
+        listener_security_protocol_map="PLAINTEXT:SASL_SSL,CONTROLLER:SASL_SSL",
+        security_inter_broker_protocol="PLAINTEXT",
+        ssl_keystore_key=nameless.key,
+        ssl_keystore_certificate_chain=nameless.certificate,
+        ssl_endpoint_identification_algorithm="",
+        sasl_enabled_mechanisms="PLAIN,OAUTHBEARER",
+        sasl_mechanism_controller_protocol="PLAIN",
+        sasl_mechanism_inter_broker_protocol="OAUTHBEARER",
+        listener_name_controller_plain_sasl_jaas_config=USERS.replace(
+            ";", f' username=admin password="{PASSWORD}";'
+        ),
+        sasl_oauthbearer_jwks_endpoint_url=f"{provider.url}/keys",
+        sasl_oauthbearer_jwks_endpoint_refresh_ms=200,
+        sasl_oauthbearer_token_endpoint_url=f"{provider.url}/token",
+        sasl_oauthbearer_client_credentials_client_id="id",
+        sasl_oauthbearer_client_credentials_client_secret="secret",
+        sasl_oauthbearer_scope="brokers",
+        sasl_oauthbearer_sub_claim_name="who",
+        sasl_oauthbearer_clock_skew_seconds=120,
+        sasl_oauthbearer_expected_audience="kafka",
+        authorizer_class_name=STANDARD_AUTHORIZER,
+        super_users="User:admin",
+    )
+    with Cluster(2, settings, controllers=1) as cluster:
+        root, alice = (
+            client(cluster, user, ssl_endpoint_identification_algorithm="none")
+            for user in ("admin", "alice")
+        )
+        with sync.Admin(root) as admin:
+            admin.create_topics([NewTopic("t", configs={"min.insync.replicas": "2"})])
+            assert round_trip(root, "t", [b"on two nodes"]) == [b"on two nodes"]
+            admin.create_acls(
+                [AclBinding(AclResourceType.TOPIC, "hers", "User:alice", Operation.CREATE)]
+            )
+        with sync.Admin(alice) as admin:
+            admin.create_topics([NewTopic("hers")])
+            with pytest.raises(Exception, match="TOPIC_AUTHORIZATION_FAILED"):
+                admin.create_topics([NewTopic("not-hers")])
+        until(lambda: provider.fetched > 10)
+
+
+@pytest.mark.parametrize(
+    ("days", "level"), [(400, Level.OK), (10, Level.WARNING), (0, Level.ERROR)]
+)
+def test_the_doctor_sees_open_listeners_and_old_certificates(days, level):
+    old = issue(CA, "node", days=days)
+    settings = node("SSL", ssl_keystore_key=old.key, ssl_keystore_certificate_chain=old.certificate)
+    properties = default_properties("/d", host="192.0.2.1") | {
+        k: str(v) for k, v in settings.items()
+    }
+    found = list(judge_security(BrokerConfig.from_properties(properties), int(time.time() * 1000)))
+    assert "without a login" in found[0].text
+    assert [each.level for each in found if "certificate" in each.text] == [level]

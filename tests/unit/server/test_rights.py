@@ -1,0 +1,112 @@
+"""The ACLs that each API needs: with exactly these it is allowed, and without any one it is denied."""
+
+import pytest
+
+from barnabas.security.acls import CLUSTER_NAME, Acl, PatternType, Permission
+from barnabas.security.operations import Operation, ResourceType
+from barnabas.security.standard_authorizer import StandardAuthorizer
+from barnabas.server.handlers import DECODED, RAW
+from barnabas.wire.apis import API
+from tests.unit.server.calm import CONTROLLER_PORT, calm
+from tests.unit.server.denials import BROKER, CONTROLLER, DENIALS, codes_of
+from tests.unit.server.denials_kinds import World
+
+DENIED = {29, 30, 31, 53}
+KINDS = {
+    "T": ResourceType.TOPIC,
+    "G": ResourceType.GROUP,
+    "C": ResourceType.CLUSTER,
+    "X": ResourceType.TRANSACTIONAL_ID,
+}
+#: Rights, as operation:resource type, and the APIs that need them.
+_TABLE = {
+    "": "ApiVersions SaslHandshake SaslAuthenticate DescribeCluster ListGroups ListTransactions",
+    "WRITE:T": "Produce",
+    "READ:T": "Fetch DescribeProducers",
+    "DESCRIBE:T": "ListOffsets OffsetForLeaderEpoch Metadata DescribeTopicPartitions",
+    "DELETE:T": "DeleteRecords DeleteTopics",
+    "CREATE:T": "CreateTopics",
+    "ALTER:T": "CreatePartitions",
+    "DESCRIBE_CONFIGS:T": "DescribeConfigs",
+    "ALTER_CONFIGS:T": "AlterConfigs IncrementalAlterConfigs",
+    "READ:G": "JoinGroup SyncGroup Heartbeat LeaveGroup",
+    "READ:G READ:T": "OffsetCommit",
+    "READ:G DESCRIBE:T": "ConsumerGroupHeartbeat",
+    "DESCRIBE:G": "FindCoordinator DescribeGroups ConsumerGroupDescribe",
+    "DESCRIBE:G DESCRIBE:T": "OffsetFetch",
+    "DELETE:G": "DeleteGroups",
+    "DELETE:G READ:T": "OffsetDelete",
+    "IDEMPOTENT_WRITE:C": "InitProducerId",
+    "WRITE:X": "EndTxn",
+    "WRITE:X READ:G": "AddOffsetsToTxn",
+    "WRITE:X READ:G READ:T": "TxnOffsetCommit",
+    "DESCRIBE:X": "DescribeTransactions",
+    "DESCRIBE:C": "DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials ListPartitionReassignments",
+    "ALTER:C": "CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments "
+    "AlterUserScramCredentials UpdateFeatures UnregisterBroker AddRaftVoter RemoveRaftVoter",
+    "DESCRIBE_CONFIGS:C": "DescribeClientQuotas ListConfigResources",
+    "ALTER_CONFIGS:C": "AlterClientQuotas",
+    "CLUSTER_ACTION:C": "AddPartitionsToTxn WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot "
+    "UpdateRaftVoter BrokerRegistration ControllerRegistration BrokerHeartbeat AlterPartition "
+    "AllocateProducerIds AssignReplicasToDirs Envelope",
+}
+RIGHTS = {name: rights.split() for rights, names in _TABLE.items() for name in names.split()}
+SERVED = {API[key].name: API[key] for key in RAW | DECODED}
+
+
+class Given:
+    """An authorizer whose ACLs the test sets."""
+
+    def __init__(self):
+        inner = StandardAuthorizer((), allow_if_no_acl=True)
+        self.authorize, self.authorize_any, self._inner = (
+            inner.authorize,
+            inner.authorize_any,
+            inner,
+        )
+        inner.load([])
+
+    def only(self, rights):
+        pairs = [("ALL", kind, "User:nobody") for kind in KINDS]  # no resource is without an ACL
+        pairs += [(*right.split(":"), "User:ANONYMOUS") for right in rights]
+        self._inner.load(
+            [
+                Acl(
+                    KINDS[kind],
+                    CLUSTER_NAME if kind == "C" else "*",
+                    PatternType.LITERAL,
+                    who,
+                    "*",
+                    Operation[operation],
+                    Permission.ALLOW,
+                )
+                for operation, kind, who in pairs
+            ]
+        )
+
+
+def test_every_served_api_has_its_rights():
+    assert set(RIGHTS) == set(SERVED)
+
+
+@pytest.mark.parametrize("name", RIGHTS)
+def test_an_api_needs_exactly_its_rights(name):
+    api, rights, authorizer = SERVED[name], RIGHTS[name], Given()
+    listener, port = (BROKER, {}) if api.on_broker else (CONTROLLER, {"port": CONTROLLER_PORT})
+
+    async def scenario(s):
+        world = World(await s.create("t"), s.now)
+        request = next(DENIALS[api.key](world, api.max_version, listener)).request
+
+        async def denied(granted):
+            authorizer.only(granted)
+            answer = await s.ask(request, api.response, api.max_version, **port)
+            if name == "CreateTopics":  # its configs need another right
+                return answer.topics[0].error_code in DENIED
+            return bool(DENIED & set(codes_of(answer)))
+
+        for missing in rights:
+            assert await denied([right for right in rights if right != missing]), missing
+        assert not await denied(rights)
+
+    calm(scenario, authorizer=authorizer)
