@@ -75,7 +75,7 @@ def test_secure_in_one_command(tmp_path):
 def test_format_adds_the_first_users(tmp_path):
     data = tmp_path / "data"
     barnabas = Shell("localhost:1")
-    words = ("format", "--data", str(data), "--add-scram")
+    words = ("format", "--data", str(data), "--standalone", "--add-scram")
     assert "hunter2" not in barnabas.fail(*words, "SCRAM-SHA-256=[name=a,hunter2]")[1]
     barnabas(*words, 'SCRAM-SHA-256=[name="a",password="x,y=z",iterations=8192]')
     settings = (

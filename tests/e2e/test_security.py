@@ -18,7 +18,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
 
-from barnabas import Admin, AuthenticationFailed, Consumer, KafkaError, Producer, sync
+from barnabas import Admin, AuthenticationFailed, ClientError, Consumer, KafkaError, Producer, sync
+from barnabas.admin import ConfigChange, ConfigResource, ResourceType
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.config.values import ConfigError
 from barnabas.host.certificates import issue, make_authority
@@ -26,6 +27,7 @@ from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.headers import request_frame
 from barnabas.wire.messages.sasl_handshake_request import SaslHandshakeRequest
+from tests.e2e.node import until
 
 CA = make_authority("test CA")
 NODE = issue(CA, "node", ["127.0.0.1"])
@@ -422,3 +424,85 @@ def test_stores_with_passwords_and_a_choice_of_ciphers(tmp_path, store, password
                 connect(settings | other)
         with pytest.raises(AuthenticationFailed, match="password is wrong"):
             connect(settings | {password: "wrong"})
+
+
+def eventually_connects(settings):
+    try:
+        connect(settings)
+    except ClientError:
+        return False
+    return True
+
+
+@pytest.mark.effect_of(
+    "runtime:sasl.enabled.mechanisms",
+    "runtime:sasl.jaas.config",
+    "runtime:sasl.mechanism.inter.broker.protocol",
+    "runtime:ssl.cipher.suites",
+    "runtime:ssl.client.auth",
+    "runtime:ssl.enabled.protocols",
+    "runtime:ssl.endpoint.identification.algorithm",
+    "runtime:ssl.key.password",
+    "runtime:ssl.keystore.certificate.chain",
+    "runtime:ssl.keystore.key",
+    "runtime:ssl.keystore.location",
+    "runtime:ssl.keystore.password",
+    "runtime:ssl.truststore.certificates",
+    "runtime:ssl.truststore.location",
+    "runtime:ssl.truststore.password",
+)
+def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch):
+    monkeypatch.setattr("barnabas.server.security.listener_security.RELOAD_MS", 10)
+    encrypted_stores(tmp_path)
+    other = make_authority("next CA")
+    renewed = issue(other, "node", ["127.0.0.1"])
+    with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
+
+        def alter(settings, prefix="listener.name.plaintext."):
+            changes = [ConfigChange(prefix + name, str(value)) for name, value in settings.items()]
+            admin.incremental_alter_configs({ConfigResource(ResourceType.BROKER, "1"): changes})
+
+        alter(
+            {"ssl.keystore.key": renewed.key, "ssl.keystore.certificate.chain": renewed.certificate}
+        )
+        until(lambda: eventually_connects(client(broker, ssl_ca_pem=other.certificate)))
+        with pytest.raises(Exception, match="password is wrong"):
+            alter({"ssl.keystore.location": tmp_path / "key.jks"})
+        alter({"ssl.keystore.location": tmp_path / "key.jks", "ssl.keystore.password": "changeit"})
+        alter({"ssl.keystore.location": tmp_path / "key.pem", "ssl.key.password": "changeit"})
+        trust = {"location": tmp_path / "trust.p12", "password": "changeit", "certificates": ""}
+        alter(trust, "listener.name.plaintext.ssl.truststore.")
+        suite = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
+        alter(
+            {
+                "ssl.client.auth": "required",
+                "ssl.enabled.protocols": "TLSv1.2",
+                "ssl.cipher.suites": suite,
+            }
+        )
+        alter(
+            {
+                "sasl.enabled.mechanisms": "PLAIN",
+                "plain.sasl.jaas.config": f'M required username=bob password=x user_bob="{PASSWORD}";',
+            }
+        )
+        bob = client(broker, "bob", ssl_key_pem=NODE.key, ssl_certificate_pem=NODE.certificate)
+        until(lambda: eventually_connects(bob))
+        for change in (
+            {"sasl.username": "admin"},
+            {"ssl.key.pem": None, "ssl.certificate.pem": None},
+            {"ssl.enabled.protocols": "TLSv1.3"},
+            {"ssl.cipher.suites": "ECDHE-ECDSA-AES256-GCM-SHA384"},
+        ):
+            assert not eventually_connects(bob | change)
+        with pytest.raises(AuthenticationFailed, match="does not offer"):
+            connect(bob | {"sasl.mechanism": "SCRAM-SHA-256"})
+        alter(
+            {
+                "sasl.mechanism.inter.broker.protocol": "PLAIN",
+                "ssl.endpoint.identification.algorithm": "",
+            },
+            "",
+        )
+        outgoing = broker._node.broker.connector._client_config("PLAINTEXT", "test").security
+        assert (outgoing.sasl.username, outgoing.tls.check_hostname) == ("bob", False)

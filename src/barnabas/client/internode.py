@@ -36,7 +36,8 @@ class Connector:
 
     def __init__(self, ports: Ports, config: BrokerConfig) -> None:
         self.ports = ports
-        self._config = config
+        #: Replaced when the node's configuration changes; it counts for new connections.
+        self.config = config
         self._retry_log = RetryLog()
 
     def peer(self, listener: str, host: str, port: int, *, purpose: str) -> Peer:
@@ -60,7 +61,7 @@ class Connector:
             raise
 
     def _client_config(self, listener: str, purpose: str) -> ClientConfig:
-        config = self._config
+        config = self.config
         return ClientConfig(
             client_id=f"broker-{config.node_id}-{purpose}", security=node_security(config, listener)
         )

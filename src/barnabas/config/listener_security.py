@@ -72,12 +72,12 @@ def super_users(config: BrokerConfig) -> list[str]:
 def node_security(config: BrokerConfig, listener: str) -> ClientSecurity:
     """How this node connects to a listener of another. Raises `SecurityConfigError`."""
     protocol = config.protocols.get(listener.upper(), "PLAINTEXT")
-    kind = "controller" if listener.upper() in config.controller_listener_names else "inter.broker"
-    mechanism = config.get_str(f"sasl.mechanism.{kind}.protocol")
+    setting = "sasl.mechanism.inter.broker.protocol"
+    if listener.upper() in config.controller_listener_names:
+        setting = "sasl.mechanism.controller.protocol"
+    mechanism = config.get_str(setting)
     if protocol.startswith("SASL") and mechanism not in SERVER_MECHANISMS:
-        raise SecurityConfigError(
-            f"set sasl.mechanism.{kind}.protocol to one of the listener's mechanisms"
-        )
+        raise SecurityConfigError(f"set {setting} to one of the listener's mechanisms")
     settings = listener_settings(config, listener.upper(), mechanism)
     return client_security({**settings, "security.protocol": protocol, "sasl.mechanism": mechanism})
 

@@ -79,22 +79,24 @@ _TLS: Final = {
     "protocols": ("ssl.enabled.protocols",),
     "cipher_suites": ("ssl.cipher.suites",),
 }
-_OAUTH: Final = "sasl.oauthbearer."
 _SASL: Final = {
     "mechanism": ("sasl.mechanism", "sasl.mechanisms"),
-    "username": ("sasl.username", f"{_OAUTH}client.credentials.client.id", f"{_OAUTH}client.id"),
-    "password": (
-        "sasl.password",
-        f"{_OAUTH}client.credentials.client.secret",
-        f"{_OAUTH}client.secret",
-    ),
-    "token_url": (f"{_OAUTH}token.endpoint.url",),
-    "scope": (f"{_OAUTH}scope",),
-    "callback_config": (f"{_OAUTH}config",),
+    "username": ("sasl.username",),
+    "password": ("sasl.password",),
+    "token_url": ("sasl.oauthbearer.token.endpoint.url",),
+    "scope": ("sasl.oauthbearer.scope",),
+    "callback_config": ("sasl.oauthbearer.config",),
     "token_ca_location": ("https.ca.location",),
     "kerberos_service": ("sasl.kerberos.service.name",),
     "kerberos_principal": ("sasl.kerberos.principal",),
     "kerberos_keytab": ("sasl.kerberos.keytab",),
+}
+_OAUTH_CLIENT: Final = {
+    "username": ("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
+    "password": (
+        "sasl.oauthbearer.client.credentials.client.secret",
+        "sasl.oauthbearer.client.secret",
+    ),
 }
 #: Options of a JAAS entry, by the field that they fill.
 _JAAS: Final = {
@@ -112,7 +114,7 @@ _CLASSES: Final = (
     "sasl.client.callback.handler.class",
     "sasl.login.callback.handler.class",
     "sasl.login.class",
-    f"{_OAUTH}jwt.retriever.class",
+    "sasl.oauthbearer.jwt.retriever.class",
     "ssl.engine.factory.class",
 )
 #: Every client setting that `client_security` reads.
@@ -120,12 +122,12 @@ CLIENT_NAMES: Final = (
     "security.protocol",
     "sasl.jaas.config",
     "oauth_cb",
-    f"{_OAUTH}extensions",
-    f"{_OAUTH}method",
+    "sasl.oauthbearer.extensions",
+    "sasl.oauthbearer.method",
     _IDENTIFICATION,
     _VERIFICATION,
     *_CLASSES,
-    *(name for table in (_TLS, _SASL) for names in table.values() for name in names),
+    *(name for table in (_TLS, _SASL, _OAUTH_CLIENT) for names in table.values() for name in names),
 )
 
 
@@ -179,8 +181,11 @@ def _sasl_settings(given: Mapping[str, object]) -> SaslSettings:
     if callback is not None and not callable(callback):
         raise SecurityConfigError("oauth_cb must be a function that returns a token")
     if mechanism == "OAUTHBEARER":
+        fields |= _fields(given, _OAUTH_CLIENT)
         if callback is None and "token_url" not in fields:
-            raise SecurityConfigError(f"OAUTHBEARER needs {_OAUTH}token.endpoint.url or oauth_cb")
+            raise SecurityConfigError(
+                "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url or oauth_cb"
+            )
     elif mechanism == "GSSAPI":
         if "password" in fields:
             raise SecurityConfigError(
@@ -193,7 +198,7 @@ def _sasl_settings(given: Mapping[str, object]) -> SaslSettings:
     return SaslSettings(
         **fields,
         delegation_token=options.get("tokenauth", "").lower() == "true",
-        extensions=_extensions(options, _text(given, f"{_OAUTH}extensions") or ""),
+        extensions=_extensions(options, _text(given, "sasl.oauthbearer.extensions") or ""),
         token_callback=callback,
     )
 

@@ -394,6 +394,7 @@ class Node:
         return _ids_of(d for d in self._opened.logs if d.path in self._manager.cordoned)
 
     def _config_changed(self) -> None:
+        self.broker.connector.config = self.broker.config
         if self._listeners is not None and self.stage is Stage.RUNNING:
             self._listeners.changed()
             if self._lifecycle is not None:

@@ -333,6 +333,22 @@ def _one(label: str, **tree: Any) -> Callable[[], list[Base]]:
     return lambda: [(label, tree, [])]
 
 
+_ANY_ACL = {
+    "resource_type_filter": 1,
+    "pattern_type_filter": 1,
+    "operation": 1,
+    "permission_type": 1,
+}
+_ACL = {
+    "resource_type": 2,
+    "resource_name": "t",
+    "resource_pattern_type": 3,
+    "principal": "User:a",
+    "host": "*",
+    "operation": 3,
+    "permission_type": 3,
+}
+
 VALID: dict[int, Callable[[], list[Base]]] = {
     0: _produce,
     1: _fetch,
@@ -343,6 +359,12 @@ VALID: dict[int, Callable[[], list[Base]]] = {
     20: _delete_topics,
     21: _delete_records,
     23: _for_epoch,
+    17: _one("without SASL", mechanism="PLAIN"),
+    29: _one("without an authorizer", **_ANY_ACL),
+    30: _one("without an authorizer", creations=[_ACL]),
+    31: _one("without an authorizer", filters=[_ANY_ACL]),
+    36: _one("without SASL", auth_bytes=b"x"),
+    51: _one("of nobody", deletions=[{"name": "nobody", "mechanism": 1}], upsertions=[]),
     32: _describe_configs,
     33: _alter_configs,
     35: _log_dirs,

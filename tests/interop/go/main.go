@@ -61,6 +61,8 @@ func main() {
 		for _, topic := range asked() {
 			chosen.write(address, topic.Topic, topic.Codec, topic.decoded())
 		}
+	case "login":
+		login(address, os.Args[4:])
 	case "member":
 		chosen.member(address, joined(os.Args[4]))
 	case "loop":

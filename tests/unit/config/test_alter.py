@@ -51,7 +51,7 @@ def test_what_may_change_at_run_time(configs: dict[str, str], per_broker: bool) 
         ({"group.share.assignment.interval.ms": "15001"}, False, "max.assignment.interval.ms"),
         ({"listeners": "OTHER://h:1,CONTROLLER://h:2"}, True, "OTHER"),
         ({"listeners": f"{OPEN},OTHER://h:3"}, True, "OTHER"),
-        ({"listeners": f"{OPEN},OTHER://h:3", MAP: f"{PLAIN},OTHER:SSL"}, True, "OTHER uses SSL"),
+        ({"listeners": f"{OPEN},OTHER://h:3", MAP: f"{PLAIN},OTHER:SSL"}, True, "OTHER: TLS needs"),
         ({MAP: "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT"}, True, "keeps its protocol PLAINTEXT"),
         (
             {

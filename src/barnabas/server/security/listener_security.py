@@ -34,7 +34,7 @@ log = logging.getLogger("barnabas.server")
 
 #: The largest frame before login, unless sasl.server.max.receive.size is set: room for a large token.
 LOGIN_FRAME_BYTES: Final = 64 * 1024
-#: How often key stores are looked at for changes.
+#: How often key stores and settings are looked at for changes.
 RELOAD_MS: Final = 2_000
 #: The least time between two fetches of token keys.
 JWKS_PAUSE_MS: Final = 10_000
@@ -44,11 +44,11 @@ class ListenerSecurity:
     """The security of one listener. `load` must come before the first connection."""
 
     def __init__(self, broker: Broker, name: str) -> None:
-        config = broker.config
+        config = self._config = broker.config
         self.broker = broker
         self.name = name
         self.protocol = config.protocols[name]
-        self.mechanisms = settings_of.mechanisms(config, name)
+        self.mechanisms: list[str] = []
         settings = settings_of.listener_settings(config, name)
         self.login_frame_bytes = int(
             settings.get("sasl.server.max.receive.size", LOGIN_FRAME_BYTES)
@@ -56,7 +56,7 @@ class ListenerSecurity:
         #: Connections that have not logged in yet, oldest first.
         self.pending: dict[Session, None] = {}
         self._mapper = PrincipalMapper(settings.get("ssl.principal.mapping.rules", ""))
-        self._passwords = settings_of.plain_users(config, name) if PLAIN in self.mechanisms else {}
+        self._passwords: dict[str, str] = {}
         self._secret = broker.ports.random.bytes(32)
         self._tls: SSLContext | None = None
         self._validator: JwtValidator | None = None
@@ -70,10 +70,18 @@ class ListenerSecurity:
             self._tls = await broker.executor.run(partial(tls_context, broker.config, self.name))
         except SecurityConfigError as error:
             raise ConfigError(f"Listener {self.name}: {error}") from None
-        if OAUTHBEARER in self.mechanisms:
+        await self._read_sasl()
+        broker.spawn(self._keep_fresh())
+
+    async def _read_sasl(self) -> None:
+        config = self._config = self.broker.config
+        mechanisms = settings_of.mechanisms(config, self.name)
+        if OAUTHBEARER in mechanisms and self._validator is None:
             self._validator = self._make_validator()
             await self._fetch_keys(self._validator)
-        broker.spawn(self._keep_fresh())
+        self._passwords = settings_of.plain_users(config, self.name) if PLAIN in mechanisms else {}
+        # Never none: a connection of a listener without mechanisms needs no SASL login.
+        self.mechanisms = mechanisms or self.mechanisms
 
     def close(self) -> None:
         """The listener is closed."""
@@ -115,17 +123,21 @@ class ListenerSecurity:
         from barnabas.security.jaas import parse_jaas
 
         settings = settings_of.listener_settings(self.broker.config, self.name, OAUTHBEARER)
-        oauth = {name.removeprefix("sasl.oauthbearer."): value for name, value in settings.items()}
         jaas = settings.get("sasl.jaas.config")
-        self._jwks_interval_ms = int(oauth.get("jwks.endpoint.refresh.ms", 3_600_000))
-        audience = [each.strip() for each in oauth.get("expected.audience", "").split(",")]
+        self._jwks_interval_ms = int(
+            settings.get("sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)
+        )
+        audience = [
+            each.strip()
+            for each in settings.get("sasl.oauthbearer.expected.audience", "").split(",")
+        ]
         return JwtValidator(
             settings[settings_of.JWKS_URL],
             ca=parse_jaas(jaas).options.get("ssl.truststore.location") if jaas else None,
-            issuer=oauth.get("expected.issuer") or None,
+            issuer=settings.get("sasl.oauthbearer.expected.issuer") or None,
             audience=list(filter(None, audience)),
-            subject_claim=oauth.get("sub.claim.name", "sub"),
-            skew_s=int(oauth.get("clock.skew.seconds", 30)),
+            subject_claim=settings.get("sasl.oauthbearer.sub.claim.name", "sub"),
+            skew_s=int(settings.get("sasl.oauthbearer.clock.skew.seconds", 30)),
         )
 
     async def _fetch_keys(self, validator: JwtValidator) -> None:
@@ -139,8 +151,10 @@ class ListenerSecurity:
 
     async def _keep_fresh(self) -> None:
         broker, reported = self.broker, ""
-        while not self._closed and (self._tls is not None or self._validator is not None):
+        while not self._closed:
             await broker.clock.sleep(RELOAD_MS)
+            if broker.config is not self._config and not any(settings_of.problems(broker.config)):
+                await self._read_sasl()
             try:
                 context = await broker.executor.run(partial(tls_context, broker.config, self.name))
             except SecurityConfigError as error:
@@ -150,7 +164,7 @@ class ListenerSecurity:
             else:
                 if context is not self._tls:
                     log.info("listener %s: certificates reloaded", self.name)
-                self._tls, reported = context, ""
+                self._tls, reported = context or self._tls, ""
             if (validator := self._validator) is not None:
                 due_ms = (
                     min(JWKS_PAUSE_MS, self._jwks_interval_ms)

@@ -1,0 +1,304 @@
+"""Other clients log in to our node, our client logs in to Apache Kafka, and both decide ACLs alike."""
+
+import os
+import random
+import shutil
+import subprocess
+import sys
+import time
+from dataclasses import asdict
+
+import pytest
+
+from barnabas import AuthenticationFailed, sync
+from barnabas.admin import (
+    AclBinding,
+    AclBindingFilter,
+    AclResourceType,
+    AdminError,
+    NewTopic,
+    Operation,
+    PatternType,
+    Permission,
+    ScramMechanism,
+)
+from tests.e2e.node import until
+from tests.interop.conftest import absent
+from tests.interop.kafka import (
+    HOST,
+    REPOSITORY,
+    BarnabasProcess,
+    KafkaProcess,
+    free_port,
+    java_command,
+    java_tool,
+    run,
+)
+from tests.interop.programs import GO
+from tests.interop.replication.processes import ProcessCluster
+from tests.interop.security.secured import (
+    MECHANISMS,
+    PASSWORD,
+    login,
+    make_stores,
+    plain_jaas,
+    secure,
+    store_settings,
+)
+
+pytestmark = pytest.mark.usefixtures("java")
+TOPICS = ["a", "ab", "abc", "b", "ba"]
+GSSAPI = REPOSITORY / ".cache" / "security"
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    made = tmp_path_factory.mktemp("stores")
+    make_stores(made)
+    return made
+
+
+def prepared(node):
+    with node, sync.Admin(bootstrap_servers=node.address) as admin:
+        admin.create_topics([NewTopic(name) for name in ("logins", *TOPICS)])
+        for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512):
+            admin.alter_user_scram_credentials({"admin": PASSWORD}, mechanism)
+        until(lambda: len(admin.describe_user_scram_credentials().get("admin", ())) == 2)
+        yield node
+
+
+@pytest.fixture(scope="module")
+def ours(folder, tmp_path_factory):
+    yield from prepared(secure(BarnabasProcess(tmp_path_factory.mktemp("ours")), folder))
+
+
+@pytest.fixture(scope="module")
+def kafka(folder, tmp_path_factory):
+    yield from prepared(secure(KafkaProcess(tmp_path_factory.mktemp("kafka")), folder))
+
+
+def write_properties(path, settings):
+    path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    return str(path)
+
+
+@pytest.mark.parametrize("mechanism", MECHANISMS)
+def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
+    """It sends for longer than a session lasts."""
+    file = write_properties(tmp_path / "client", login(ours, folder, mechanism))
+    allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={(folder / 'token').as_uri()}"
+    words = f"--topic logins --num-records 30 --record-size 10 --throughput 10 --command-config {file} --print-metrics"
+    lines = run(
+        java_command(
+            "org.apache.kafka.tools.ProducerPerformance", *words.split(), options=(allowed,)
+        )
+    ).stdout
+    metrics = {
+        line.split(":")[1]: line.split()[-1]
+        for line in lines.splitlines()
+        if line.startswith("producer-metrics")
+    }
+    assert float(metrics["record-send-total"]) == 30
+    assert float(metrics["successful-reauthentication-total"]) >= 1
+    assert (
+        float(metrics["record-error-total"]) == float(metrics["failed-reauthentication-total"]) == 0
+    )
+
+
+@pytest.mark.parametrize("mechanism", MECHANISMS)
+@pytest.mark.parametrize("client", ["franz-go", "kafkajs"])
+def test_franz_go_and_kafkajs_log_in(ours, folder, client, mechanism):
+    if not (GO.exists() and shutil.which("node")):
+        absent("the clients for Go and Node.js")
+    program = (
+        [str(GO), client, "login"]
+        if client == "franz-go"
+        else ["node", str(REPOSITORY / "tests/interop/node/login.js")]
+    )
+    secret = (folder / "token").read_text() if mechanism == "OAUTHBEARER" else PASSWORD
+    words = [f"{HOST}:{ours.sasl_port}", str(folder / "ca.pem"), mechanism, "admin", secret]
+    assert run([*program, *words]).stdout == "ok\n"
+
+
+@pytest.mark.parametrize("mechanism", MECHANISMS)
+def test_our_client_logs_in_to_kafka(kafka, folder, mechanism):
+    with sync.Admin(login(kafka, folder, mechanism), retries=0) as admin:
+        assert "logins" in admin.list_topics()
+        time.sleep(2.1)  # the session has ended
+        assert "logins" in admin.list_topics()
+
+
+def test_kafka_tells_our_client_what_is_wrong(kafka, folder):
+    good = login(kafka, folder, "SCRAM-SHA-512")
+    for change, cause in (
+        ({"sasl.password": "wrong"}, "invalid credentials"),
+        ({"security.protocol": "PLAINTEXT"}, "speaks TLS"),
+        ({"security.protocol": "SSL"}, "needs a login"),
+    ):
+        with pytest.raises(AuthenticationFailed, match=cause), sync.Admin(good | change) as admin:
+            admin.list_topics()
+
+
+def random_acls(draw):
+    return {
+        AclBinding(
+            AclResourceType.TOPIC,
+            draw.choice([*TOPICS, "*"]),
+            draw.choice(["User:alice", "User:alice", "User:*", "User:bob"]),
+            Operation(draw.choice([2, 3, 4, 5, 6, 7, 8, 10, 11])),
+            draw.choice([Permission.ALLOW] * 3 + [Permission.DENY]),
+            draw.choice([PatternType.LITERAL, PatternType.PREFIXED]),
+            draw.choice(["*", "*", HOST, "127.0.0.2"]),
+        )
+        for _ in range(draw.randrange(1, 12))
+    }
+
+
+def observed(node, folder, acls, wanted):
+    """What a node lists, what alice may do by her certificate, and what a filter removes."""
+    alice = login(node, folder, "PLAIN") | {
+        "bootstrap.servers": f"{HOST}:{node.ssl_port}",
+        "security.protocol": "SSL",
+        "ssl.keystore.location": str(folder / "alice.p12"),
+        "ssl.keystore.password": "changeit",
+    }
+    with sync.Admin(bootstrap_servers=node.address) as admin, sync.Admin(alice) as user:
+        admin.create_acls(acls)
+        until(lambda: set(admin.describe_acls()) == acls)
+        visible = sorted(user.list_topics())
+        rights = {
+            name: topic.authorized_operations
+            for name, topic in user.describe_topics(
+                visible, include_authorized_operations=True
+            ).items()
+        }
+        seen = (rights, admin.describe_acls(wanted), admin.delete_acls([wanted]))
+        admin.delete_acls([AclBindingFilter()])
+        until(lambda: not admin.describe_acls())
+        return seen
+
+
+def test_acls_are_decided_as_kafka_decides_them(ours, kafka, folder, seed):
+    draw = random.Random(seed)
+    for _ in range(40):
+        acls = random_acls(draw)
+        wanted = AclBindingFilter(
+            name=draw.choice([None, *TOPICS]),
+            pattern_type=PatternType(draw.randrange(1, 5)),
+            principal=draw.choice([None, "User:alice"]),
+        )
+        assert observed(ours, folder, acls, wanted) == observed(kafka, folder, acls, wanted), acls
+
+
+def test_the_same_acls_and_credentials_are_refused(ours, kafka):
+    good = asdict(AclBinding(AclResourceType.TOPIC, "t", "User:a", Operation.READ))
+    changes = [{"name": ""}, {"principal": "a"}, {"resource_type": AclResourceType.CLUSTER}]
+
+    def codes(node):
+        with sync.Admin(bootstrap_servers=node.address) as admin:
+            with pytest.raises(AdminError) as acls:
+                admin.create_acls([AclBinding(**good | change) for change in changes])
+            with pytest.raises(AdminError) as users:
+                admin.alter_user_scram_credentials({"": "password", "nobody": None})
+        return [
+            {key: error.code for key, error in each.value.failures.items()}
+            for each in (acls, users)
+        ]
+
+    assert codes(ours) == codes(kafka)
+
+
+def test_kafkas_tool_manages_our_acls(ours, folder, tmp_path):
+    file = write_properties(tmp_path / "client", login(ours, folder, "SCRAM-SHA-256"))
+    words = f"--bootstrap-server {HOST}:{ours.sasl_port} --command-config {file} --allow-principal User:carol --consumer --topic t --group g"
+    java_tool("org.apache.kafka.tools.AclCommand", "--add", *words.split())
+    with sync.Admin(bootstrap_servers=ours.address) as admin:
+        assert len(admin.describe_acls()) == 3
+        java_tool("org.apache.kafka.tools.AclCommand", "--remove", "--force", *words.split())
+        assert admin.describe_acls() == []
+
+
+def test_a_mixed_cluster_replicates_over_tls_and_sasl(folder, tmp_path):
+    """SASL_SSL between brokers and mutual TLS between controllers; each kind leads a partition."""
+    settings = store_settings(folder) | {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INNER:SASL_SSL,CONTROLLER:SSL",
+        "inter.broker.listener.name": "INNER",
+        "listener.name.controller.ssl.client.auth": "required",
+        "listener.name.inner.plain.sasl.jaas.config": plain_jaas(),
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "super.users": "User:admin;User:node;User:ANONYMOUS",
+    }
+    cluster = ProcessCluster(tmp_path, ["barnabas", "kafka"], settings)
+    for node in cluster.nodes:
+        node.settings["listeners"] = (
+            f"PLAINTEXT://{node.address},INNER://{HOST}:{free_port()},CONTROLLER://{HOST}:{node.port + 1}"
+        )
+    with cluster, sync.Admin(bootstrap_servers=cluster.address) as admin:
+        admin.create_topics([NewTopic("t", 2, 2)])
+        cluster.in_sync(["t"])
+        assert {each.leader for each in admin.describe_topics(["t"])["t"].partitions} == {1, 2}
+        with sync.Producer(bootstrap_servers=cluster.address) as producer:
+            sent = [producer.send("t", b"x", partition=number) for number in (0, 1)]
+            assert [each.result().offset for each in sent] == [0, 0]
+
+
+def start_kdc(folder):
+    """A realm with the keytabs kafka.keytab and admin.keytab; its process and its environment."""
+    port = free_port()
+    (folder / "krb5.conf").write_text(
+        "[libdefaults]\ndefault_realm = TEST\ndns_canonicalize_hostname = false\nrdns = false\n"
+        'dns_lookup_kdc = false\nqualify_shortname = ""\nudp_preference_limit = 1\n'
+        f"[realms]\nTEST = {{\nkdc = {HOST}:{port}\nkdc_listen = {HOST}:{port}\nkdc_tcp_listen = {HOST}:{port}\n"
+        f"database_name = {folder}/db\nkey_stash_file = {folder}/stash\n}}\n"
+    )
+    env = os.environ | dict.fromkeys(("KRB5_CONFIG", "KRB5_KDC_PROFILE"), str(folder / "krb5.conf"))
+    commands = [["kdb5_util", "create", "-s", "-P", "master"]]
+    for name, principal in (("kafka", f"kafka/{HOST}"), ("admin", "admin")):
+        commands += [
+            ["kadmin.local", "addprinc", "-randkey", principal],
+            ["kadmin.local", "ktadd", "-k", f"{folder}/{name}.keytab", principal],
+        ]
+    for command in commands:
+        subprocess.run(command, env=env, check=True, capture_output=True)
+    return subprocess.Popen(["krb5kdc", "-n"], env=env, stderr=subprocess.DEVNULL), env
+
+
+def test_our_client_logs_in_to_kafka_with_kerberos(folder, tmp_path):
+    if not (GSSAPI / ".made").exists():
+        absent("a Kerberos KDC")
+    kdc, env = start_kdc(tmp_path)
+    module = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true"
+    kerberos = {
+        "sasl.enabled.mechanisms": "GSSAPI",
+        "sasl.kerberos.service.name": "kafka",
+        "listener.name.sasl_ssl.gssapi.sasl.jaas.config": f'{module} isInitiator=false keyTab="{tmp_path}/kafka.keytab" principal="kafka/{HOST}@TEST";',
+    }
+    node = secure(KafkaProcess(tmp_path / "kafka"), folder, kerberos)
+    node.jvm = (*node.jvm, f"-Djava.security.krb5.conf={tmp_path}/krb5.conf")
+    settings = login(node, folder, "GSSAPI") | {
+        "sasl.jaas.config": f'{module} keyTab="{tmp_path}/admin.keytab" principal="admin@TEST";'
+    }
+    command = [
+        sys.executable,
+        "-m",
+        "barnabas",
+        "topics",
+        "create",
+        "t",
+        "--command-config",
+        write_properties(tmp_path / "client", settings),
+    ]
+    try:
+        with node:
+            done = subprocess.run(
+                command,
+                env=env | {"PYTHONPATH": str(GSSAPI)},
+                capture_output=True,
+                text=True,
+                check=False,
+            )
+        assert done.returncode == 0, done.stderr
+    finally:
+        kdc.kill()
+        kdc.wait()
