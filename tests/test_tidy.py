@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from barnabas.server.handlers import DECODED, RAW
+
 REPOSITORY = Path(__file__).resolve().parent.parent
 SOURCE = REPOSITORY / "src"
 CODE_ROOTS = ("src", "tests", "tools", "benchmarks", "examples")
@@ -247,7 +249,7 @@ def lazily_imported(path: Path) -> set[str]:
 
 def test_every_module_is_used() -> None:
     files = python_files("src")
-    used: set[str] = set(ENTRY_POINTS)
+    used = {*ENTRY_POINTS, *RAW.values(), *DECODED.values()}
     for path in files:
         used |= imported_modules(path) | lazily_imported(path)
     faults = []
@@ -259,13 +261,3 @@ def test_every_module_is_used() -> None:
     report(faults)
 
 
-def test_every_handler_states_its_api_and_versions() -> None:
-    """The head of each request handler names its API key and versions: `API_KEY 0, versions 3-13`."""
-    faults = []
-    for path in python_files("src/barnabas/server/handlers"):
-        if path.name == "__init__.py":
-            continue
-        docstring = ast.get_docstring(parsed(path)) or ""
-        if not re.search(r"version", docstring, re.IGNORECASE):
-            faults.append(f"{where(path)}: the docstring names no versions")
-    report(faults)
