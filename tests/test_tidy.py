@@ -259,5 +259,3 @@ def test_every_module_is_used() -> None:
         if path.name != "__init__.py" and name not in used and not is_generated(path):
             faults.append(f"{where(path)}: imported by nobody")
     report(faults)
-
-

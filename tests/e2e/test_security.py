@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from barnabas import Admin, AuthenticationFailed, ClientError, Consumer, KafkaError, Producer, sync
-from barnabas.admin import ConfigChange, ConfigResource, ResourceType
+from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.config.values import ConfigError
 from barnabas.host.certificates import issue, make_authority
@@ -459,7 +459,10 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch):
     with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
 
         def alter(settings, prefix="listener.name.plaintext."):
-            changes = [ConfigChange(prefix + name, str(value)) for name, value in settings.items()]
+            changes = [
+                ConfigChange(prefix + name, AlterOp.SET, str(value))
+                for name, value in settings.items()
+            ]
             admin.incremental_alter_configs({ConfigResource(ResourceType.BROKER, "1"): changes})
 
         alter(
