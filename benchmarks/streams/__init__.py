@@ -1,0 +1,1 @@
+"""Streams beside Quix Streams and Java: `python -m benchmarks.streams`."""
