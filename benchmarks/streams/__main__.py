@@ -159,7 +159,7 @@ class Bench:
             consumer.assign([("first.out", 0)])
             began = time.monotonic()
             with streams:
-                while not consumer.poll(timeout_ms=10):
+                while not consumer.get_many(timeout_ms=10):
                     streams.wait(0)
                 return time.monotonic() - began
 

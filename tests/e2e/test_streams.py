@@ -64,7 +64,7 @@ def read(node, topic, partitions, enough):
         consumer.assign([(topic, n) for n in range(partitions)])
 
         def more():
-            found.update((event.key, event.value) for event in consumer.poll(timeout_ms=100))
+            found.update((event.key, event.value) for event in consumer.get_many(timeout_ms=100))
             return enough(found)
 
         until(more)

@@ -54,7 +54,8 @@ class StreamSeed:
         plan = FaultPlan.swarm(random)
         # Tiny segments and slow links find nothing here that the client's own runs do not.
         plan = replace(plan, segment=(1_460, 65_536), read=(65_536, 65_536), bandwidth=10**8)
-        self.sim = StreamWorld(number, None if calm else replace(plan, clock_skew_ms=(-500, 500)))
+        plan = None if calm else replace(plan, clock_skew_ms=(-500, 500))
+        self.sim = StreamWorld(number, plan, brokers=3 if number % 10 == 9 else 1)
         self.settings = {
             "processing.guarantee": "exactly_once_v2" if self.exactly_once else "at_least_once",
             "commit.interval.ms": random.choice((100, 500, 1_500)),
@@ -115,7 +116,8 @@ class StreamSeed:
     async def _fault(self):
         random, sim = self.random, self.sim
         self._restart_refused()
-        kind = random.choice(CRASHES + ZOMBIES if self.exactly_once else CRASHES)
+        kinds = CRASHES + ZOMBIES if self.exactly_once else CRASHES
+        kind = random.choice(kinds + ("broker",) * 2 * (len(sim.nodes) - 1))
         instance = random.choice(sim.instances)
         lasts = random.choice((0.01, 0.5, 4.5))
         logging.getLogger("fault").info("%s %s for %s s", kind, instance.name, lasts)

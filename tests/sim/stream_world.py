@@ -16,6 +16,7 @@ from barnabas.client.config import FetchConfig
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.producer.sender import Sender
+from barnabas.config.cluster import cluster_properties
 from barnabas.streams.config import streams_settings
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import MemoryStorage
@@ -24,7 +25,8 @@ from barnabas.streams.worker import Worker, WorkerOptions
 from barnabas.testing.sim import SimWorld
 from barnabas.topology.batches import RecordColumns
 from barnabas.topology.state.backend import MemoryBackend
-from tests.sim.node_host import NodeHost
+from tests.cluster.test_controller import Member
+from tests.sim.node_host import CONTROLLER_PORT, DATA, PORT, NodeHost
 
 STATE = "/state/app"
 NODE = {
@@ -133,12 +135,21 @@ async def _call(function):
     function()
 
 
+def _cluster(world, brokers):
+    nodes = {n: Member(world, name=f"node-{n}") for n in range(1, brokers + 1)}
+    voters = {n: (node.host.address, CONTROLLER_PORT) for n, node in nodes.items()}
+    for n, node in nodes.items():
+        properties = cluster_properties(n, node.host.address, PORT, voters, brokers=brokers)
+        node.overrides = {**properties, **NODE, "log.dirs": DATA}
+    return list(nodes.values())
+
+
 class StreamWorld:
     """A cluster, a client to write and read topics with, and instances."""
 
-    def __init__(self, seed=1, faults=None):
+    def __init__(self, seed=1, faults=None, brokers=1):
         self.world = SimWorld(seed, faults=faults)
-        self.nodes = [NodeHost(self.world, NODE)]
+        self.nodes = [NodeHost(self.world, NODE)] if brokers == 1 else _cluster(self.world, brokers)
         self.addresses = [node.host_address for node in self.nodes]
         self.instances = []
         self._client = self.world.host("client")

@@ -174,6 +174,19 @@ def test_a_committed_offset_that_is_gone_follows_the_reset_policy(policy):
     StreamWorld().run(scenario)
 
 
+def test_the_failover_of_each_broker_loses_and_repeats_nothing():
+    async def scenario(sim):
+        await counted(sim)
+        for number, node in enumerate(sim.nodes, 2):
+            await sim.send("in", ROUND)
+            node.kill()
+            await expect_counts(sim, number)
+            await node.start()
+            await asyncio.sleep(3)
+
+    StreamWorld(brokers=3).run(scenario)
+
+
 @simulated
 async def test_local_state_is_discarded_when_its_changelog_was_made_anew(sim):
     app = await counted(sim)
