@@ -1,7 +1,7 @@
 """`python -m benchmarks.streams`: events per CPU-second beside Quix Streams and Java's Kafka Streams.
 
 Each job is one process that reads 150-byte JSON events from 4 partitions with 10,000 keys. Its rate
-is taken between two of its commits, the first of them after a fifth of the run, so that start-up and
+is taken between two of its commits, over the second half of the run, so that start-up and
 most of the JVM's warm-up do not count. Quix Streams is installed into .cache on first use. Linux only.
 """
 
@@ -51,7 +51,7 @@ def command(contender: str) -> list[str]:
         if not PEERS.exists():
             subprocess.run([sys.executable, "-m", "venv", PEERS], check=True)
             subprocess.run([PEERS / "bin/pip", "install", "-q", "quixstreams==3.28.1"], check=True)
-        return [str(PEERS / "bin/python"), str(HERE / "quix_jobs.py")]
+        return [str(PEERS / "bin/python"), "-Wignore", str(HERE / "quix_jobs.py")]
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
     return ["java", quiet, "-Xmx1G", "-cp", f"{kafka_home()}/libs/*", str(HERE / "Jobs.java")]
 
@@ -118,7 +118,7 @@ class Bench:
             finally:
                 process.kill()
         self.admin.delete_topics([f"{application}.out"])
-        (first, began), (last, ended) = samples[len(samples) // 5], samples[-1]
+        (first, began), (last, ended) = samples[len(samples) // 2], samples[-1]
         return Result((last - first) / (ended - began), peak / 1e6), application
 
     def restore(self, application: str, topic: str) -> str:
@@ -176,8 +176,8 @@ def compare(bench: Bench, options: argparse.Namespace) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.streams", description=__doc__)
-    parser.add_argument("--events", type=int, default=3_000_000)
-    parser.add_argument("--seconds", type=float, default=30, help="the longest run of one job")
+    parser.add_argument("--events", type=int, default=5_000_000)
+    parser.add_argument("--seconds", type=float, default=60, help="the longest run of one job")
     parser.add_argument("--rows", default=",".join([*ROWS, "first", "state"]))
     parser.add_argument("--keys", type=int, default=2_000_000, help="of the row `state`")
     peers = "barnabas,quix,java" if shutil.which("java") else "barnabas,quix"

@@ -50,7 +50,14 @@ class Run:
                 producer.send("names", b"name%d" % n, key=long(n))
 
     def start(self, number):
-        command = [sys.executable, "-m", "barnabas", "streams", "run", "tests.sim.stream_run:topology"]
+        command = [
+            sys.executable,
+            "-m",
+            "barnabas",
+            "streams",
+            "run",
+            "tests.sim.stream_run:topology",
+        ]
         command += ["-b", self.bootstrap, "--state-dir", self.directory / f"state{number}"]
         command += [f"-X{name}={value}" for name, value in SETTINGS.items()]
         self.processes[number] = subprocess.Popen(command, cwd=REPOSITORY)

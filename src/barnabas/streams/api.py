@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -28,6 +29,7 @@ from barnabas.streams.status import ProcessStatus, State, prometheus
 from barnabas.topology import Topology
 
 CLOSE_TIMEOUT_S: Final = 30.0
+YOUNG_OBJECTS: Final = 50_000
 _log = logging.getLogger("barnabas.streams")
 
 
@@ -68,7 +70,8 @@ class KafkaStreams:
         options = {n: v for n, v in self._options.items() if n.replace("_", ".") not in overrides}
         config = {**self._given, **overrides} if overrides else self._given
         settings = streams_settings(config, options)
-        streams = replace(settings.streams, state_dir=os.path.abspath(settings.streams.state_dir))
+        state_dir = os.path.abspath(os.path.expanduser(settings.streams.state_dir))
+        streams = replace(settings.streams, state_dir=state_dir)
         plan = self.topology.plan(
             streams.application_id, streams.windowstore_changelog_additional_retention_ms
         )
@@ -110,7 +113,7 @@ class KafkaStreams:
         Logs to stderr unless the program has set up logging, and shows the progress of restores.
         """
         display = RestoreDisplay()
-        with _default_logging():
+        with _default_logging(), _fewer_collections():
             runner = self._launch(None)
             try:
                 with _stop_signals(lambda: runner.stop(CLOSE_TIMEOUT_S)):
@@ -280,3 +283,14 @@ def _default_logging() -> Iterator[None]:
     finally:
         _log.removeHandler(handler)
         _log.setLevel(level)
+
+
+@contextmanager
+def _fewer_collections() -> Iterator[None]:
+    """A batch is thousands of short-lived objects; by default each would survive a collection."""
+    before = gc.get_threshold()
+    gc.set_threshold(before[0] and max(before[0], YOUNG_OBJECTS), *before[1:])
+    try:
+        yield
+    finally:
+        gc.set_threshold(*before)

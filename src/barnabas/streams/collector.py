@@ -24,6 +24,7 @@ from barnabas.streams.config import Settings
 from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
 from barnabas.topology.batches import OutputBatch
 from barnabas.topology.errors import StreamsError
+from barnabas.topology.plan import Plan
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 CLOSE_MS: Final = 5_000
@@ -47,11 +48,14 @@ class RecordCollector:
     records are checked against the topic's limits before they are sent: always where that is
     cheap and exact, and for any topic once the broker has refused a batch of it."""
 
-    def __init__(self, ports: Ports, settings: Settings, admin: Admin, transactional_id: str):
+    def __init__(
+        self, ports: Ports, plan: Plan, settings: Settings, admin: Admin, process_id: str
+    ) -> None:
         self._ports = ports
         self._settings = settings
         self._admin = admin
-        self._config = settings.transactional(transactional_id)
+        self._config = settings.transactional(f"{plan.application_id}-{process_id}")
+        self._internal = frozenset(plan.internal_topics)
         self._cluster: Cluster | None = None
         self._sender: Sender | None = None
         self._limits: dict[str, _Limits | None] = {}
@@ -147,7 +151,9 @@ class RecordCollector:
     async def _count_partitions(self, sender: Sender, topic: str) -> None:
         now = self._ports.clock.monotonic_ms()
         if topic not in self._partitions or now >= self._partitions[topic][1]:
-            self._partitions[topic] = await sender.prepare(topic), now + PARTITIONS_MAX_AGE_MS
+            # The broker would create an internal topic with the wrong partitions and configs.
+            count = await sender.prepare(topic, create=topic not in self._internal)
+            self._partitions[topic] = count, now + PARTITIONS_MAX_AGE_MS
 
     async def _describe(self, topic: str) -> _Limits | None:
         """None if the producer's own check is enough."""

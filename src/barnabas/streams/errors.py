@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.errors import ClientError, DeliveryFailed
+from barnabas.client.errors import AuthenticationFailed, ClientError, DeliveryFailed
 from barnabas.topology.errors import StreamsError
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -59,6 +59,8 @@ def root_cause(error: BaseException) -> BaseException:
 def is_recoverable(error: BaseException) -> bool:
     """Whether going back to the last commit, with a new producer, can get past the error."""
     error = root_cause(error)
+    if isinstance(error, AuthenticationFailed):
+        return False
     if isinstance(error, KafkaError):
         return error.code.retriable or error.code in _ABORTED
     return isinstance(error, ClientError | RollbackNeeded | StorageError)

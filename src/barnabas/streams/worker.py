@@ -85,9 +85,7 @@ class Worker:
         self._admin = Admin.over(self._cluster)
         self._coordinator = Coordinator(self._cluster, plan.application_id)
         self._topic_manager = TopicManager(self._cluster, self._admin, plan, settings)
-        self.collector = RecordCollector(
-            ports, settings, self._admin, f"{plan.application_id}-{directory.process_id}"
-        )
+        self.collector = RecordCollector(ports, plan, settings, self._admin, directory.process_id)
         self._readers = [
             PartitionReader(ports, settings.addresses, each, wake)
             for each in (settings.main, settings.restore, settings.restore)
