@@ -6,7 +6,6 @@ import threading
 from contextlib import contextmanager
 
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource
-from barnabas.client.connection import Connection
 from barnabas.log.read import read
 from barnabas.sync import Admin, Consumer, Producer
 from tests.e2e.node import DEADLINE_S, until
@@ -29,22 +28,6 @@ def hosted(cluster, node_id, topic, look, partition=0):
         return None if found is None else look(found)
 
     return inside(cluster, node_id, find)
-
-
-def ask(cluster, node_id, request, response, version=None):
-    """One request to one broker."""
-    host, _, port = cluster.node(node_id).bootstrap_servers.rpartition(":")
-
-    async def work(node):
-        connection: Connection = await node.broker.connector.open(
-            "PLAINTEXT", host, int(port), "test"
-        )
-        try:
-            return await connection.request(request, response, version=version)
-        finally:
-            connection.close()
-
-    return cluster.node(node_id)._call(work)
 
 
 def admin(cluster):

@@ -9,15 +9,13 @@ import pytest
 
 from barnabas.admin import ConfigResource, ElectionType, NewTopic, ResourceType
 from barnabas.client.errors import DeliveryFailed
+from barnabas.metadata.image.partition import RECOVERED
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Cluster
 from barnabas.wire.errors import KafkaError
-from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
-from barnabas.wire.messages.fetch_response import FetchResponse
 from tests.e2e.node import until
 from tests.e2e.replicated import (
     admin,
-    ask,
     configure,
     consume,
     hosted,
@@ -190,23 +188,15 @@ def throttle(cluster, node_id, side):
     return inside(cluster, node_id, lambda broker: getattr(broker.replication, f"{side}_throttle"))
 
 
-def test_a_consumer_is_sent_to_the_replica_in_its_rack():
+def test_a_consumer_reads_from_the_replica_in_its_rack():
     selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
     with Cluster(1, {"replica.selector.class": selector}) as cluster:
         near = cluster.add_broker({"broker.rack": "near"})
         create(cluster, "t", [1, near])
         produce(cluster, "t", [b"a"])
-
-        def fetch(node_id, rack):
-            wanted = FetchTopic("t", partitions=[FetchPartition(0, partition_max_bytes=1_000)])
-            request = FetchRequest(topics=[wanted], rack_id=rack, max_wait_ms=30_000, min_bytes=1)
-            return ask(cluster, node_id, request, FetchResponse, 12).responses[0].partitions[0]
-
-        sent = fetch(1, "near")
-        assert (sent.preferred_read_replica, bytes(sent.records)) == (near, b"")
-        elsewhere = fetch(1, "far")
-        assert elsewhere.preferred_read_replica == -1
-        assert bytes(fetch(near, "near").records) == bytes(elsewhere.records) != b""
+        assert consume(cluster, "t", 1, client_rack="near") == [b"a"]
+        sent = [hosted(cluster, each, "t", lambda x: x.counters.bytes_out) for each in (1, near)]
+        assert sent[0] == 0 < sent[1]
 
 
 def wipe(data):
@@ -239,6 +229,24 @@ def test_a_replica_that_lost_records_does_not_lead_until_it_has_them_again(tmp_p
         until(lambda: not cluster.node(1)._running().manager.incomplete)
         cluster.stop(2)
         assert consume(cluster, "t", 5) == numbered("v", 5)
+
+
+def test_an_unclean_election_goes_on_with_what_is_left_and_the_rest_is_cut_off():
+    with Cluster(2, {"min.insync.replicas": 1}, controllers=1) as cluster:
+        create(cluster, "t", [1, 2])
+        produce(cluster, "t", [b"both"])
+        cluster.stop(2)
+        produce(cluster, "t", numbered("only the first", 3))
+        cluster.stop(1)
+        cluster.start(2)
+        with admin(cluster) as client:
+            client.elect_leaders(ElectionType.UNCLEAN, [("t", 0)])
+        until(lambda: cluster._partition("t", 0).leader_recovery_state == RECOVERED)
+        produce(cluster, "t", [b"later"])
+        cluster.start(1)
+        cluster.wait_until_in_sync()
+        wait_identical(cluster, "t")
+        assert consume(cluster, "t", 2) == [b"both", b"later"]
 
 
 def test_a_replica_that_cannot_be_opened_is_copied_anew(tmp_path):

@@ -294,7 +294,8 @@ class LogMaintenance:
     def _expire_producers(self) -> None:
         now = self._manager.clock.wall_ms()
         for log in self._manager.logs.values():
-            log.producers.expire(now, self._manager.producer_expiration_ms)
+            if not log.blocked:  # a truncation works on them off the loop
+                log.producers.expire(now, self._manager.producer_expiration_ms)
 
     def _again(self, name: str, interval: int, action: Callable[[], None]) -> None:
         self._repeat(name, interval, interval, action)

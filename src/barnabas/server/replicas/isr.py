@@ -47,7 +47,11 @@ class _Proposal(NamedTuple):
     @property
     def stands(self) -> bool:
         """Whether nothing has overtaken it."""
-        return not self.hosted.gone and self.hosted.replica.proposed_isr is self.isr
+        replica = self.hosted.replica
+        same = replica.proposed_isr == self.isr
+        return (
+            same and replica.partition_epoch == self.data.partition_epoch and not self.hosted.gone
+        )
 
 
 class IsrManager:

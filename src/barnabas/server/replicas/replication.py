@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from barnabas.metadata.image.partition import RECOVERING
 from barnabas.partition.replica import NO_LEADER
 from barnabas.quotas.replication import UNLIMITED, Throttle
 from barnabas.server.replicas.directory_moves import DirectoryMoves
@@ -166,6 +167,7 @@ class Replication:
         if not hosted.error():
             hosted.followers_serve = self.selects_replicas
             self._expect_followers(hosted)
+            self._report_recovered(hosted)
             self._broker.coordinators.leads(hosted.topic, hosted.index)
         self.low_watermark_moved()
 
@@ -188,6 +190,15 @@ class Replication:
             self.fetchers.pop(leader_id).close()
 
     # -- as the leader ---------------------------------------------------------------------------
+
+    def _report_recovered(self, hosted: HostedPartition) -> None:
+        """After an unclean election the controller waits to hear that the leader serves (KIP-704)."""
+        replica = hosted.replica
+        known = self._broker.image.topics.partition(hosted.topic, hosted.index)
+        recovering = known is not None and known.leader_recovery_state == RECOVERING
+        if recovering and replica.proposed_isr is None:
+            replica.proposed_isr = replica.isr
+            self.isr.propose(hosted)
 
     def _expect_followers(self, hosted: HostedPartition) -> None:
         now_ms = self._broker.clock.monotonic_ms()
