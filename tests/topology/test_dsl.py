@@ -79,6 +79,18 @@ def test_what_is_no_json_is_not_written(value):
         driver.input_topic("in").pipe(None, 1)
 
 
+@pytest.mark.parametrize(
+    ("decimals", "text"), [(False, "0.12345678901234567890123"), (True, "1.10")]
+)
+def test_json_numbers_keep_their_digits_through_a_store(decimals, text):
+    builder = StreamsBuilder()
+    table = builder.table("in", key=String(), value=Json(decimals=decimals), store="rows")
+    table.to_stream().to("out")
+    with TopologyTestDriver(builder.build()) as driver:
+        driver.input_topic("in", value=String()).pipe("k", text)
+        assert driver.output_topic("out", value=String()).read_values() == [text]
+
+
 def test_an_aggregate_that_its_serde_would_change_stops_even_a_skipping_task():
     builder = StreamsBuilder()
     grouped = builder.stream("in", **TEXT).group_by_key()

@@ -8,8 +8,6 @@ from datetime import timedelta
 from struct import Struct
 from typing import Any, Final, Generic, Protocol, TypeVar
 
-import msgspec
-
 from barnabas.serialization.base import Context, Part
 from barnabas.serialization.json_ import Json
 from barnabas.serialization.primitives import Bytes, String
@@ -22,9 +20,6 @@ INT32: Final = Struct(">i")
 INT64: Final = Struct(">q")
 TWO_INT64: Final = Struct(">qq")
 BYTES: Final = Bytes()
-
-_encode_json: Final = msgspec.json.Encoder().encode
-_decode_json: Final = msgspec.json.Decoder().decode
 
 
 class Serde(Protocol[T]):
@@ -154,47 +149,20 @@ class Codec:
         return None if value is None else self.decode(self.encode(value))
 
 
-def bind(serde: Any, config: TaskConfig, topic: str, part: Part, *, state: bool = False) -> Codec:
-    """The functions of a serde, or of the default serde if it is None.
-
-    `state`: the bytes are read back by this application, so nothing may be converted silently.
-    """
+def bind(serde: Any, config: TaskConfig, topic: str, part: Part) -> Codec:
+    """The functions of a serde, or of the default serde if it is None."""
     if serde is None:
         serde = config.default_key_serde if part == "key" else config.default_value_serde
     if serde is None:
         serde = BYTES
     if isinstance(serde, WrappingSerde):
-        return serde.wrap(bind(serde.inner, config, topic, part, state=state))
+        return serde.wrap(bind(serde.inner, config, topic, part))
     context = Context(topic, part)
-    general = Codec(
-        lambda value: serde.serialize(value, context),
-        lambda data: serde.deserialize(data, context),
-        None if type(serde).__module__ == Bytes.__module__ else serde,
-    )
     if type(serde) is String and serde.serialize("é", context) == "é".encode():
         return Codec(str.encode, bytes.decode)
-    if type(serde) is Json and getattr(serde, "_shape", True) is None and part == "value":
-        return _json_codec(general, state)
-    return general
-
-
-def _json_codec(general: Codec, exact: bool) -> Codec:
-    """msgspec where it agrees with `Json()`, which decides the rest and words the errors."""
-
-    def encode(value: Any) -> bytes:
-        try:
-            data = _encode_json(value)
-        except (TypeError, ValueError):
-            return general.encode(value)
-        # msgspec writes NaN as null and a set as a list.
-        if (exact or data.find(b"null") >= 0) and _decode_json(data) != value:
-            return general.encode(value)
-        return data
-
-    def decode(data: bytes) -> Any:
-        try:
-            return _decode_json(data)
-        except (ValueError, RecursionError):
-            return general.decode(data)
-
-    return Codec(encode, decode)
+    ignores_headers = type(serde) is Json or type(serde).__module__ == Bytes.__module__
+    return Codec(
+        lambda value: serde.serialize(value, context),
+        lambda data: serde.deserialize(data, context),
+        None if ignores_headers else serde,
+    )

@@ -134,7 +134,7 @@ class Task:
 
     def codec(self, serde: Any, internal_topic: str, part: Part) -> Codec:
         """A serde bound to one of the application's own topics."""
-        return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part, state=True)
+        return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part)
 
     def clock(self, name: str) -> Clock:
         """The clock of that name, at its last committed time."""

@@ -107,7 +107,7 @@ class StoreSpec:
     ) -> StateStore:
         """The typed store of a task."""
         keys = bind(self.key, config, topic, "key")
-        values = bind(self.value, config, topic, "value", state=True)
+        values = bind(self.value, config, topic, "value")
         if self.kind == "versioned":
             versions = Versions(backend, values, changelog, self.retention_ms)
             return VersionedStore(self.name, versions, keys, current)
