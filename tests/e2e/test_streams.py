@@ -17,6 +17,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
+from barnabas import AuthenticationFailed
 from barnabas.cli.exits import Exit
 from barnabas.serialization import Json, Long, String
 from barnabas.streams import (
@@ -30,7 +31,10 @@ from barnabas.streams import (
     UnknownStore,
 )
 from barnabas.sync import Consumer, Producer
+from barnabas.testing import Broker
 from tests.e2e.node import Shell
+from tests.e2e.test_security import client as secured_client
+from tests.e2e.test_security import node as secured_node
 
 MANUAL = (Path(__file__).parents[2] / "docs/streams.md").read_text()
 PROGRAM, QUERIES = re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL)
@@ -246,3 +250,20 @@ def test_the_command_shows_the_users_own_traceback(node, app, tmp_path):
     assert code == Exit.FAILED
     assert 'divide.py", line 3' in told
     assert "partition 1, offset 0" in told.splitlines()[-1]
+
+
+def test_security_settings_reach_every_inner_client(tmp_path):
+    builder = StreamsBuilder()
+    builder.stream("in", key=String()).group_by_key().count(store="counts")
+    with Broker(secured_node("SASL_SSL")) as broker:
+        broker.create_topic("in")
+        with Producer(secured_client(broker)) as producer:
+            producer.send("in", b"", key=b"a")
+        options = {"application_id": "secure", "processing_guarantee": "exactly_once_v2"}
+        for state in ("first", "restored"):
+            settings = secured_client(broker, state_dir=tmp_path / state)
+            with KafkaStreams(builder.build(), settings, **options) as streams:
+                until(lambda s=streams: s.store("counts").get("a") == 1)
+        with pytest.raises(StreamsError, match="Cannot start") as refused:
+            KafkaStreams(builder.build(), settings | {"sasl.password": "no"}, **options).start()
+        assert isinstance(refused.value.__cause__, AuthenticationFailed)

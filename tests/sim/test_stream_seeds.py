@@ -27,7 +27,7 @@ def test_a_run_without_faults_gives_the_expected_output():
 @pytest.mark.parametrize("number", [0, 1, 4, 23])
 def test_fixed_seeds(number):
     """In the last two, the coordinator loses power while it holds a JoinGroup."""
-    check_seed(number, twice=number == 0)
+    check_seed(number, twice=number == 4)
 
 
 @pytest.mark.soak
