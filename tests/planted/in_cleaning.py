@@ -138,8 +138,8 @@ BUGS = (
         "a namesake is clean",
         "A new partition takes over the checkpoint of a deleted one of its name.",
         "log/manager.py",
-        "if home.cleaner_points.pop(key, None) is None:",
-        "if True:",
+        "[] if home.cleaner_points.pop(key, None) is None else",
+        "[] if True else",
         (BESIDE + "test_a_deleted_partition_leaves_nothing_and_a_new_one_of_its_name_is_dirty",),
     ),
 )

@@ -402,8 +402,8 @@ BUGS = (
         "recovery point not lowered",
         "A truncation does not lower the recovery point on disk before it cuts.",
         "log/manager.py",
-        "self.checkpoints.write(names.RECOVERY_POINTS, lambda: self.executor.submit(cut, ended))",
-        "self.executor.submit(cut, ended)",
+        "files = [names.RECOVERY_POINTS]",
+        "files = []",
         ("tests/sim/test_crash_log.py::test_a_share_of_the_images[truncation-alone]",),
     ),
     Bug(

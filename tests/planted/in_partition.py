@@ -9,7 +9,38 @@ EPOCHS = "tests/unit/partition/test_epochs.py::"
 RAFT = "tests/unit/raft/test_leading.py::"
 SEEDS = "tests/sim/test_node.py::test_fixed_seeds"
 
+REPLICA = "tests/unit/partition/test_replica.py::"
+
 BUGS = (
+    Bug(
+        "a proposed member does not count",
+        "Records are committed without a follower that the controller may already elect.",
+        "partition/replica.py",
+        "proposed = self.proposed_isr or ()",
+        "proposed: tuple[int, ...] = ()",
+        (REPLICA + "test_a_proposal_stands_until_it_is_refused_or_the_metadata_is_newer",),
+    ),
+    Bug(
+        "a follower reports what it has not synced",
+        "A power cut on all nodes takes acknowledged records from the followers.",
+        "server/replicas/partition.py",
+        "return self.log.durable_offset if self.synced else self.log.written_offset",
+        "return self.log.end_offset",
+        (
+            "tests/unit/server/test_node_follower.py::test_a_follower_reports_only_what_it_has_synced",
+        ),
+    ),
+    Bug(
+        "a shortened log leads",
+        "A replica that has lost committed records is not noticed.",
+        "log/manager.py",
+        "self.incomplete[key] = committed",
+        "pass",
+        (
+            "tests/unit/log/test_follower_recovery.py::"
+            "test_a_log_that_ends_below_its_high_watermark_stays_incomplete_through_restarts",
+        ),
+    ),
     Bug(
         "sequences may skip",
         "A batch whose sequence leaves a gap is appended.",

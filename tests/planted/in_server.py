@@ -41,7 +41,7 @@ BUGS = (
         "acknowledged before the sync",
         "The high watermark follows what is written, not what is synced.",
         "server/replicas/partition.py",
-        'safe = log.durable_offset if config.ack_mode == "synced" else log.written_offset',
+        "safe = log.durable_offset if self.synced else log.written_offset",
         "safe = log.written_offset",
         (SEEDS,),
         VIOLATED.format("lost|P6|P7"),
@@ -50,8 +50,8 @@ BUGS = (
         "acknowledged before the write",
         "acks=1 is answered when the records are in memory only.",
         "server/handlers/produce.py",
-        "reached = hosted.replica.high_watermark if committed else log.written_offset",
-        "reached = hosted.replica.high_watermark if committed else log.end_offset",
+        "if committed else hosted.local_offset",
+        "if committed else log.end_offset",
         (PRODUCE + "test_an_answer_comes_when_the_records_are_where_it_says",),
     ),
     Bug(
@@ -68,10 +68,8 @@ BUGS = (
         "read beyond the high watermark",
         "Consumers are given records that may still be lost.",
         "server/replicas/delayed_fetch.py",
-        "upper = result.last_stable_offset if self.committed_only else result.high_watermark\n"
-        "        budget",
-        "upper = result.last_stable_offset if self.committed_only else hosted.log.end_offset\n"
-        "        budget",
+        "upper = self._end(result)",
+        "upper = self._end(result) if self.committed_only else hosted.log.end_offset",
         (SEEDS,),
         VIOLATED.format("P6"),
     ),
@@ -95,9 +93,7 @@ BUGS = (
         "session is not told",
         "A long poll does not hear of new records of its partition.",
         "server/replicas/fetch_sessions.py",
-        "partition.hosted = hosted\n"
-        "            if hosted is not None:\n"
-        "                hosted.watch(self, key)",
+        "partition.hosted = hosted\n            if hosted is not None:\n                self._watch(hosted, key)",
         "partition.hosted = hosted",
         (FETCH + "test_a_parked_poll_is_woken_by_what_it_waits_for",),
     ),

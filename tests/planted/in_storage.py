@@ -49,7 +49,7 @@ BUGS = (
         "deletion answered from memory",
         "DeleteRecords is answered before its log start is durable.",
         "server/handlers/delete_records.py",
-        "in_time = await broker.keep_log_starts(message.timeout_ms)",
+        "in_time = await broker.keep_log_starts(timeout_ms)",
         "in_time = True",
         (RECORDS + "test_what_was_deleted_stays_deleted_whatever_happens",),
     ),

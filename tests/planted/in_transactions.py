@@ -153,8 +153,8 @@ BUGS: Final = (
         "markers are kept without a bound",
         "Made-up producer ids fill the node's memory.",
         "server/handlers/write_txn_markers.py",
-        "own=False",
-        "own=True",
+        "if from_broker else Sender.CLIENT",
+        "if from_broker else Sender.OWN_COORDINATOR",
         ("tests/unit/effects/test_kept_state.py::test_made_up_producer_ids",),
     ),
 )

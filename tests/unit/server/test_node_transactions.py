@@ -41,7 +41,7 @@ class Held:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.holding = True
-        monkeypatch.setattr(coordinator, "write_markers", self._write)
+        monkeypatch.setattr(coordinator, "deliver_markers", self._write)
 
     async def _write(
         self, broker: object, marker: Marker, places: tuple[Place, ...]

@@ -71,6 +71,9 @@ class DirectoryMoves:
     async def request(self, key: Key, path: str) -> ErrorCode:
         """Move a replica to the log directory `path`. Naming its own directory cancels a move."""
         logs = self._logs
+        name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)
+        if not name.startswith(f"{key[0]}-{key[1]}."):
+            return ErrorCode.INVALID_TOPIC_EXCEPTION  # the name would be too long
         target = next((home for home in logs.directories if home.path == path), None)
         if target is None:
             return ErrorCode.LOG_DIR_NOT_FOUND
@@ -78,9 +81,6 @@ class DirectoryMoves:
             return ErrorCode.KAFKA_STORAGE_ERROR
         if path in logs.cordoned and logs.homes.get(key) is not target:
             return ErrorCode.INVALID_REPLICA_ASSIGNMENT
-        name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)
-        if not name.startswith(f"{key[0]}-{key[1]}."):
-            return ErrorCode.INVALID_TOPIC_EXCEPTION  # the name would be too long
         hosted = await self._broker.partitions.open(*key)
         if hosted is ErrorCode.NOT_LEADER_OR_FOLLOWER:
             self._replicas.preferred[key] = target
