@@ -84,7 +84,10 @@ def test_what_cannot_be_formatted(tmp_path: Path) -> None:
         assert complaint in told
     others = "2@h:1:JEXY6aqzQY-32P5TStzaFg"
     code, told = sh.fail("format", *data, "-I", others)
-    assert code == Exit.CANNOT_START
+    assert code == Exit.USAGE
+    assert "does not name this node" in told
+    code, told = sh.fail("format", *data, "-N")
+    assert "same --cluster-id" in told
     assert not (tmp_path / "data").exists()
 
 

@@ -20,6 +20,10 @@ PRODUCE, OFFSET_COMMIT, JOIN_GROUP, FIND_COORDINATOR = 0, 8, 11, 10
 ADD_PARTITIONS, WRITE_MARKERS = 24, 27
 ALTER_CONFIGS, INCREMENTAL_ALTER_CONFIGS = 33, 44
 
+NOT_COMPARED = {80, 81}
+"""AddRaftVoter and RemoveRaftVoter: a varied one would have a node connect to a made-up address, or
+end its quorum. tests/interop/mixed sends them to controllers of both kinds."""
+
 ONCE = {
     (JOIN_GROUP, "protocols twice"),
     (JOIN_GROUP, "protocols.metadata b'nothing'"),
@@ -54,7 +58,7 @@ def parts_the_nodes(case: Case) -> bool:
 
 def served() -> list[int]:
     """Keys of the APIs that a broker listener of ours serves: first those that change nothing."""
-    keys = [key for key in RAW | DECODED if API[key].on_broker]
+    keys = [key for key in RAW | DECODED if API[key].on_broker and key not in NOT_COMPARED]
     return sorted(keys, key=lambda key: (key not in READS, key == PRODUCE, key == JOIN_GROUP, key))
 
 

@@ -367,6 +367,10 @@ VALID: dict[int, Callable[[], list[Base]]] = {
     51: _one("of nobody", deletions=[{"name": "nobody", "mechanism": 1}], upsertions=[]),
     32: _describe_configs,
     33: _alter_configs,
+    34: _one(
+        "to a directory that is not there",
+        dirs=[{"path": "/nowhere", "topics": [{"name": "alpha", "partitions": [0]}]}],
+    ),
     35: _log_dirs,
     37: _create_partitions,
     43: _elect,
