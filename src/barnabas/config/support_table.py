@@ -193,7 +193,6 @@ WORKS: Final = frozenset(
 """Honoured in full."""
 
 _ONE_LOOP = "a node is one event loop; there is no pool or queue of this kind to size."
-_ALONE = "it matters only with more than one node."
 _BETWEEN_NODES = "between nodes, connecting may take 10 s and a request 30 s."
 _GROUPS = "groups of this kind are not built yet."
 _TIERED = "it matters only with tiered storage, which is not built yet."
@@ -202,7 +201,6 @@ _BY_CONTENT = "a store is recognised by its content."
 _ANY_RELOAD = "a key store may always be replaced by one with other names."
 _METRICS = "metrics are counted from the start of the node; who scrapes them makes rates."
 _KERNEL = "the kernel sizes socket buffers better than a fixed number."
-_ONE_REPLICA = "no more is asked for than there are replicas, here one."
 _INTERNAL = "internal to Apache Kafka."
 
 # First match wins: an exact name, or a prefix that ends in a dot.
@@ -298,7 +296,6 @@ _PLUGIN: Final = (
 )
 
 
-_TOPIC_ALONE = "of use only with more than one node."
 _TOPIC_TIERED = "tiered storage is not built yet."
 
 TOPIC: Final[Mapping[str, tuple[str, str]]] = {

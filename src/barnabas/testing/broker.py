@@ -89,7 +89,6 @@ class Broker:
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._node: Node | None = None
-        self._clean = True
         self._started: Future[None]
         self._ended: asyncio.Future[None]
         self._network: NodeNetwork
@@ -153,7 +152,6 @@ class Broker:
             if clean and node is not None and started and self._started.exception() is None:
                 asyncio.run_coroutine_threadsafe(node.stop(hand_over=hand_over), loop).result()
         finally:
-            self._clean = clean
             with contextlib.suppress(RuntimeError):  # its start has failed, and the loop is closed
                 loop.call_soon_threadsafe(self._ended.set_result, None)
             thread.join()
@@ -308,8 +306,8 @@ class Broker:
                     raise
                 ready()
                 loop.run_until_complete(self._ended)
-                if not self._clean:
-                    leave_as_it_is(loop, node, ports, network)
+                # After a clean stop, too: a connection may have been accepted during it.
+                leave_as_it_is(loop, node, ports, network)
 
     def _properties(self) -> dict[str, str]:
         data = self._directory or DATA
