@@ -242,11 +242,19 @@ class BrokerConfig:
         """Whether `controller.quorum.bootstrap.servers` names this node's listener and no other."""
         servers = self.get_list("controller.quorum.bootstrap.servers")
         found = host_port(servers[0]) if len(servers) == 1 else None
-        return found is not None and any(
+        if found is None:
+            return False
+        host, port = found
+        own = (*self.listeners, *(self.advertised_listeners or ()))
+        hosts = {"localhost", "127.0.0.1", "::1"}
+        return any(
             each.name in self.controller_listener_names
-            and found[1] in (0, each.port)
-            and found[0] in (each.host, "localhost", "127.0.0.1", "::1")
-            for each in (*self.listeners, *(self.advertised_listeners or ()))
+            and (port == each.port or 0 in (port, each.port))
+            and (
+                host in {each.host, *hosts}
+                or (each.everywhere and host in {other.host for other in own})
+            )
+            for each in own
         )
 
     @property

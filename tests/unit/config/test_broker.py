@@ -181,3 +181,26 @@ def test_an_assignment_interval_is_clamped_when_its_limits_have_moved() -> None:
     static = broker_config({"group.consumer.max.assignment.interval.ms": "2000"})
     config = static.with_dynamic({"group.consumer.assignment.interval.ms": "9000"}, {})
     assert config.get_int("group.consumer.assignment.interval.ms") == 2000
+
+
+@pytest.mark.parametrize(
+    ("controller", "servers", "own"),
+    [
+        ("a:9093", "a:9093", True),
+        (":9093", "localhost:9093", True),
+        (":9093", "a:9093", True),
+        ("127.0.0.1:0", "127.0.0.1:9093", True),
+        (":9093", "b:9093", False),
+        ("localhost:9095", "localhost:9093", False),
+        ("a:9093", "a:9093,b:9093", False),
+    ],
+)
+def test_a_node_knows_whether_it_is_its_only_bootstrap_server(controller, servers, own) -> None:
+    properties = {
+        "process.roles": "broker,controller",
+        "node.id": "1",
+        "listeners": f"PLAINTEXT://a:9092,CONTROLLER://{controller}",
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.bootstrap.servers": servers,
+    }
+    assert BrokerConfig.from_properties(properties).is_own_bootstrap_server == own
