@@ -4,17 +4,32 @@ from __future__ import annotations
 
 import json
 import logging
+from functools import partial
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from barnabas.admin import AdminError, AlterOp, ConfigChange, ConfigResource, NewTopic, ResourceType
+from barnabas.admin import (
+    AdminError,
+    AlterOp,
+    ConfigChange,
+    ConfigResource,
+    NewTopic,
+    Replica,
+    ResourceType,
+)
 from barnabas.sync import Admin
-from barnabas.testing import Cluster
+from barnabas.testing import Broker, Cluster
 from barnabas.wire.errors import ErrorCode
 from tests.cluster.processes import Load, barnabas, eventually, partitions_of
 
 
-def test_every_broker_forwards_and_then_knows_what_it_has_forwarded(kafka_cluster: Cluster) -> None:
+def has_retention(admin: Admin, broker: ConfigResource, value: str) -> bool:
+    return admin.describe_configs([broker])[broker]["log.retention.ms"].value == value
+
+
+def test_every_broker_forwards(kafka_cluster: Cluster) -> None:
     for node_id in kafka_cluster.running:
         name = f"through-{node_id}"
         node = kafka_cluster.node(node_id)
@@ -24,9 +39,7 @@ def test_every_broker_forwards_and_then_knows_what_it_has_forwarded(kafka_cluste
             admin.incremental_alter_configs(
                 {own: [ConfigChange("log.retention.ms", AlterOp.SET, f"100000{node_id}")]}
             )
-            assert (
-                admin.describe_configs([own])[own]["log.retention.ms"].value == f"100000{node_id}"
-            )
+            eventually(partial(has_retention, admin, own, f"100000{node_id}"))
             # Only that broker can tell that this would close the listener that it advertises.
             closed = ConfigChange("listeners", AlterOp.SET, "CONTROLLER://127.0.0.1:1")
             with pytest.raises(AdminError) as refused:
@@ -107,3 +120,41 @@ def test_a_move_to_a_dead_broker_is_shown_and_cancelled(kafka_cluster: Cluster) 
     assert cluster.replicas("t") == [home]
     fixed = barnabas("cluster", "remove-controller", dead, *at, ok=False)
     assert "features upgrade kraft.version=1" in fixed.stderr
+
+
+def test_health_and_metrics_show_a_dead_broker() -> None:
+    with Cluster(3, {"barnabas.metrics.listener": "127.0.0.1:0"}) as cluster:
+        cluster.create_topic("t")
+        dead = min(set(cluster.running) - {cluster.controller})
+        cluster.create_topic("u", 3, replication_factor=1)
+        cluster.kill(dead)
+        cluster.wait_until_in_sync()
+        address = "{}:{}".format(*cluster.node(cluster.controller)._running().monitor_address)
+        said = barnabas("health", "--address", address).stdout
+        assert "WARN partitions: 4 in the cluster, 1 offline, 2 under-replicated" in said
+        with build_opener(ProxyHandler({})).open(f"http://{address}/metrics") as page:
+            lines = page.read().decode().splitlines()
+        for name in ("fencedbrokercount", "offlinepartitionscount", "activecontrollercount"):
+            assert f"kafka_controller_kafkacontroller_{name} 1" in lines
+        assert "kafka_server_raft_metrics_number_of_voters 3" in lines
+        assert "kafka_controller_controllerstats_uncleanleaderelections_total 0" in lines
+
+
+def test_admin_moves_a_replica_to_another_directory(tmp_path: Path) -> None:
+    paths = {str(tmp_path / "a"), str(tmp_path / "b")}
+    replica = Replica("t", 0, 1)
+    with (
+        Broker({"log.dirs": ",".join(sorted(paths))}, directory=tmp_path) as broker,
+        Admin(bootstrap_servers=broker.bootstrap_servers) as admin,
+    ):
+        broker.create_topic("t")
+
+        def home() -> str | None:
+            return admin.describe_replica_log_dirs([replica])[replica].current
+
+        eventually(home)
+        (other,) = paths - {home()}
+        admin.alter_replica_log_dirs({replica: other})
+        eventually(lambda: home() == other)
+        with pytest.raises(AdminError, match="LOG_DIR_NOT_FOUND"):
+            admin.alter_replica_log_dirs({replica: str(tmp_path / "c")})

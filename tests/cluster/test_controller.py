@@ -44,6 +44,7 @@ class Simulated:
     """One controller and three brokers."""
 
     def __init__(self, world: SimWorld, settings: dict[str, str | None]) -> None:
+        self.world = world
         self.client = world.host("client").ports
         self.nodes = {n: Member(world, name=f"node-{n}") for n in (CONTROLLER, 1, 2, 3)}
         voters = {CONTROLLER: (self.nodes[CONTROLLER].host.address, CONTROLLER_PORT)}
@@ -298,3 +299,18 @@ def test_a_controller_finds_the_quorum_and_joins_it(joins: str, voters: set[int]
             each.kill()
 
     world.run(main())
+
+
+def test_a_node_id_that_is_in_use_is_refused_and_the_first_process_goes_on() -> None:
+    async def scenario(c: Simulated) -> None:
+        epoch = c.image.cluster.brokers[2].epoch
+        twin = c.nodes["twin"] = Member(c.world, name="twin")
+        twin.overrides = {**c.nodes[2].overrides, "listeners": f"PLAINTEXT://{twin.host.address}:1"}
+        said = (
+            f"Another process at {c.nodes[2].host.address}:{PORT} is running as broker 2: stop it"
+        )
+        with pytest.raises(KafkaError, match=said):
+            await twin.start()
+        assert (c.image.cluster.brokers[2].epoch, c.fenced()) == (epoch, [])
+
+    simulate(scenario, broker_session_timeout_ms=1_000, broker_heartbeat_interval_ms=200)

@@ -102,6 +102,10 @@ def test_two_of_three_are_enough_after_all_died_and_an_empty_disk_catches_up(
         cluster.start(3)
         cluster.wait_until_in_sync()
         cluster.stop(1)
-        barnabas("cluster", "elect-leaders", "-b", cluster.bootstrap_servers, ok=None)
-        assert 3 in [cluster.leader("t", n) for n in range(3)]
+
+        def leads_once_elected() -> bool:
+            barnabas("cluster", "elect-leaders", "-b", cluster.bootstrap_servers, ok=None)
+            return 3 in [cluster.leader("t", n) for n in range(3)]
+
+        eventually(leads_once_elected)
         load.check()

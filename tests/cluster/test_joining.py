@@ -21,9 +21,7 @@ from tests.interop.kafka import REPOSITORY
 
 
 def test_a_node_that_cannot_join_says_what_to_do(tmp_path: Path) -> None:
-    with Cluster(
-        1, {"broker.session.timeout.ms": 1_000, "broker.heartbeat.interval.ms": 100}
-    ) as up:
+    with Cluster(1) as up:
         own = up.node(1)._properties()
 
         def start(node_id: int, cluster_id: str | None) -> None:
@@ -42,9 +40,6 @@ def test_a_node_that_cannot_join_says_what_to_do(tmp_path: Path) -> None:
             start(2, None)
         with pytest.raises(KafkaError, match=r"cluster id|belongs to cluster"):
             start(2, "AAAAAAAAQACAAAAAAAAAAg")
-        twice = up.add_broker()
-        with pytest.raises(KafkaError, match=f"running as broker {twice}: stop it, or give this"):
-            start(twice, up.cluster_id)
 
     waiting = Member(tmp_path, 2, "broker")
     waiting.configure({"controller.quorum.voters": own["controller.quorum.voters"]})

@@ -28,6 +28,7 @@ from barnabas.testing.topics import create_topic, delete_topic
 from barnabas.wire import uuids
 
 TIMEOUT_S = 90.0
+VERIFY_S = 15.0
 POLL_S = 0.01
 MAX_VOTERS = 3
 SMALL: Mapping[str, str] = {
@@ -130,7 +131,20 @@ class Cluster:
             ),
             "the new brokers",
         )
+        # Else a broker that is killed right away would be fenced only after its session timeout.
+        deadline = time.monotonic() + VERIFY_S
+        while not self._links.cut and not self._verified() and time.monotonic() < deadline:
+            time.sleep(POLL_S)
         return self
+
+    def _verified(self) -> bool:
+        """Whether every controller has reached every other broker's port."""
+        running = set(self.running)
+        return all(
+            self._members[voter]._running().broker.controller_role.fast_fencing.has_verified(other)
+            for voter in running & self._voters.keys()
+            for other in running & self._ports.keys() - {voter}
+        )
 
     def stop(self, node_id: int) -> None:
         """Stop a node cleanly: it hands over its partitions first."""

@@ -258,7 +258,7 @@ async def _move(
                 progress_ms = clock.monotonic_ms()
                 await _explain_wait(admin, left)
             moving = left
-            if moving:
+            if moving or not waiting:  # at the end, too: brokers hear of it after the controller
                 await clock.sleep(POLL_MS)
 
 

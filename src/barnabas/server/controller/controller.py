@@ -41,6 +41,7 @@ log = logging.getLogger("barnabas.controller")
 T = TypeVar("T")
 #: Sessions are checked this often within one session timeout, as in Kafka.
 CHECKS_PER_SESSION: Final = 8
+PROBE_INTERVAL_MS: Final = 1_000
 REFUSAL_LOG_INTERVAL_MS: Final = 10_000
 
 
@@ -174,7 +175,7 @@ class Controller:
         broker, image = self._broker, self._store.image
         own = broker.node_id if broker.broker_epoch < 0 else None
         self.sessions.activate(image, self._now_ms(), own_broker_id=own)
-        self.fast_fencing.activated(image)
+        self.fast_fencing.check_unconnected()
         self._schedule(image)
 
     def _committed(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
@@ -209,6 +210,7 @@ class Controller:
             return
         config = self._broker.config
         self._every(max(1, self.sessions.timeout_ms // CHECKS_PER_SESSION), self._fence_stale)
+        self._every(PROBE_INTERVAL_MS, self._check_unconnected)
         self._every(config.get_int("unclean.leader.election.interval.ms"), self.elect_unclean)
         if config.get_bool("auto.leader.rebalance.enable"):
             seconds = config.get_int("leader.imbalance.check.interval.seconds")
@@ -233,6 +235,9 @@ class Controller:
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+
+    async def _check_unconnected(self) -> None:
+        self.fast_fencing.check_unconnected()
 
     async def _fence_stale(self) -> None:
         sessions, broker = self.sessions, self._broker

@@ -85,10 +85,18 @@ class FastFencing:
                 self._verified[registration.id] = (registration.epoch, endpoint.host, endpoint.port)
                 return
 
-    def activated(self, image: MetadataImage) -> None:
-        """This node has become the active controller: its predecessor's broker may be dead, too."""
-        for each in image.cluster.brokers.values():
-            self._suspect(each.id)
+    def has_verified(self, broker_id: int) -> bool:
+        """Whether a refusal of a broker's port would be believed."""
+        registration = self._broker.image.cluster.brokers.get(broker_id)
+        epoch = self._verified.get(broker_id, (-1,))[0]
+        return registration is not None and registration.epoch == epoch
+
+    def check_unconnected(self) -> None:
+        """Probe the brokers without a heartbeat connection: all of them on a new active controller,
+        whose predecessor's broker may be dead, too."""
+        for broker_id in self._broker.image.cluster.brokers:
+            if not self.is_connected(broker_id):
+                self._suspect(broker_id)
 
     def heard(self, broker_id: int, connection: Connection) -> None:
         """A valid heartbeat came over `connection`."""

@@ -34,7 +34,6 @@ TIMEOUT_MS: Final = 25_000
 CATCH_UP_MS: Final = 1_000
 #: Bytes of the forwarded requests that may wait for the controller at once.
 MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
-_READ_ONLY: Final = frozenset({"DescribeQuorum", "ListPartitionReassignments"})
 
 
 def encode_principal(principal: Principal) -> bytes:
@@ -102,7 +101,7 @@ async def forward_as(broker: Broker, origin: Origin, message: Message, version: 
         broker.forwarding_bytes -= len(frame)
     if response is envelope:
         return None
-    if api.name not in _READ_ONLY:
+    if api.name != "DescribeQuorum":
         await catch_up(broker)
     return response
 
