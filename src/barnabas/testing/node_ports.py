@@ -101,6 +101,8 @@ def leave_as_it_is(
 
 
 def _close_sockets(node: Node) -> None:
+    if node._monitor is not None:
+        node._monitor.close()
     for context in node.listeners:
         if context.socket is not None:
             context.socket.close()
