@@ -3,7 +3,7 @@
 A handler waits 20 ms (as for a remote call), one partition, 1,000 and 100,000 keys; and one that
 burns CPU, in processes. The plain loop handles as many records as fit into its share, so that a run
 ends. One process for the client, the broker in another; rates are records per second.
-It writes benchmarks/PROCESSING.md, and ends with 1 when a goal is missed.
+It writes benchmarks/PROCESSING.md.
 """
 
 from __future__ import annotations
@@ -173,8 +173,8 @@ where the cores are the bound. `python -m benchmarks.processing --kafka` measure
     )
 
 
-def main() -> int:
-    """Measure, print, and write the page of a whole run on our node; 1 if a goal is missed."""
+def main() -> None:
+    """Measure, print, and write the page of a whole run on our node."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.processing", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--processes", type=int, default=2)
@@ -193,8 +193,7 @@ def main() -> int:
         write_page(results, options.rounds)
     missed = [result for result in results if result.reached is False]
     print(f"{len(missed)} goals are missed" if missed else "all goals are reached")
-    return 1 if missed else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

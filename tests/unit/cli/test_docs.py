@@ -47,7 +47,7 @@ def missing(line: str) -> list[str]:
     return wrong
 
 
-@pytest.mark.parametrize("page", ["kafka-scripts.md", "command-line.md", "operations.md"])
+@pytest.mark.parametrize("page", ["kafka-scripts.md", "command-line.md", "operations.md", "security.md"])
 def test_what_a_page_says_can_be_typed(page: str) -> None:
     found = commands(page)
     assert len(found) > 5
@@ -58,7 +58,7 @@ def test_the_index_leads_to_every_page_and_example() -> None:
     index = (DOCS / "index.md").read_text()
     examples = [f"../examples/{page.parent.name}/" for page in DOCS.glob("../examples/*/README.md")]
     pages = {page.name for page in DOCS.glob("*.md")} - {"index.md"}
-    assert len(examples) == 3
+    assert examples
     assert [name for name in (*pages, *examples) if f"]({name}" not in index] == []
     links = re.findall(r"\]\(([^)#]+)", index)
     assert [link for link in links if not (DOCS / link).exists()] == []

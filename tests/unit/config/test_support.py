@@ -90,6 +90,8 @@ def test_what_is_said_to_work_is_read_somewhere() -> None:
         not in ("definitions.py", "descriptions.py", "support_table.py", "support.py", "checks.py")
         and path.parent.name not in ("messages", "records")
     )
+    for side in ("leader", "follower"):  # names that are put together
+        code += code.replace("{side}", side)
     unread = [n for n in sorted(WORKS - reached_by_topics) if f'"{n}"' not in code]
     assert unread == []
 
@@ -187,7 +189,6 @@ TOLD = {
     "metric.reporters": SECURE,
     "principal.builder.class": SECURE,
     "remote.log.storage.system.enable": "true",
-    "replica.selector.class": SECURE,
     "sasl.client.callback.handler.class": SECURE,
     "sasl.kerberos.service.name": SECURE,
     "sasl.login.callback.handler.class": SECURE,
