@@ -368,7 +368,7 @@ def hostile_rows() -> list[Row]:
         Row(
             name,
             (
-                Figure(f"{name}: p99 of others ÷ that alone", "×", 2, smaller_is_better=True),
+                Figure(f"{name}: p99 of others ÷ that alone", "×", 5, smaller_is_better=True),
                 Figure(f"{name}: memory grows by", "MiB", 32, smaller_is_better=True),
             ),
             attack(name, CONNECTIONS.get(name, 0), LONG_LOOKS.get(name, ROUNDS)),

@@ -63,7 +63,12 @@ def _load(program: str, *arguments: object) -> Load:
 
 def rdkafka(settings: tuple[str, ...], *arguments: object) -> Load:
     """The librdkafka loader with more client settings, each NAME=VALUE."""
-    command = ["env", "RDKAFKA_SETTINGS=" + "\n".join(settings), str(PROGRAMS / "rdkafka"), *map(str, arguments)]
+    command = [
+        "env",
+        "RDKAFKA_SETTINGS=" + "\n".join(settings),
+        str(PROGRAMS / "rdkafka"),
+        *map(str, arguments),
+    ]
     return Load(**json.loads(run(command, timeout=TIMEOUT_SECONDS).stdout))
 
 

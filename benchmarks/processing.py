@@ -12,7 +12,6 @@ import argparse
 import asyncio
 import datetime
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Iterator

@@ -20,13 +20,24 @@ REQUESTS = 40_000
 ACLS = 10_000
 ROUNDS = 3
 #: The anonymous user of the open listener is decided by ACLs, as any other would be.
-SETTINGS = {"connections.max.reauth.ms": 0, "super.users": "User:admin", "allow.everyone.if.no.acl.found": "true"}
+SETTINGS = {
+    "connections.max.reauth.ms": 0,
+    "super.users": "User:admin",
+    "allow.everyone.if.no.acl.found": "true",
+}
 
 
 def over_tls(target: Target, folder: Path) -> tuple[float, float]:
     """Events of 1 KB per second, produced and consumed by librdkafka over SASL_SSL."""
     topic, address = target.topic(1, PAGE_CACHE), f"{HOST}:{target.node.sasl_port}"
-    login = ("security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", "sasl.username=admin", f"sasl.password={PASSWORD}", f"ssl.ca.location={folder / 'ca.pem'}", "ssl.endpoint.identification.algorithm=none")
+    login = (
+        "security.protocol=SASL_SSL",
+        "sasl.mechanism=PLAIN",
+        "sasl.username=admin",
+        f"sasl.password={PASSWORD}",
+        f"ssl.ca.location={folder / 'ca.pem'}",
+        "ssl.endpoint.identification.algorithm=none",
+    )
     produced = loaders.rdkafka(login, "produce", address, topic.name, 1, EVENTS, 1000, -1)
     consumed = loaders.rdkafka(login, "consume", address, topic.name, 1, EVENTS)
     target.drop(topic)
@@ -36,7 +47,9 @@ def over_tls(target: Target, folder: Path) -> tuple[float, float]:
 def single_events(target: Target) -> float:
     """Single-event requests per second, five in flight."""
     topic = target.topic(1, PAGE_CACHE)
-    load = loaders.wire_produce(target.node, [frames.produce_frame(topic, 0, 1, 100)], 1, 5, REQUESTS)
+    load = loaders.wire_produce(
+        target.node, [frames.produce_frame(topic, 0, 1, 100)], 1, 5, REQUESTS
+    )
     target.drop(topic)
     return load.rate
 
@@ -44,7 +57,16 @@ def single_events(target: Target) -> float:
 def add_acls(target: Target) -> None:
     """Entries of other users, half of them prefixes, and one that allows the loader."""
     patterns = (PatternType.LITERAL, PatternType.PREFIXED)
-    acls = [AclBinding(AclResourceType.TOPIC, f"t{n}", f"User:u{n % 100}", Operation.WRITE, pattern_type=patterns[n % 2]) for n in range(ACLS - 1)]
+    acls = [
+        AclBinding(
+            AclResourceType.TOPIC,
+            f"t{n}",
+            f"User:u{n % 100}",
+            Operation.WRITE,
+            pattern_type=patterns[n % 2],
+        )
+        for n in range(ACLS - 1)
+    ]
     with Admin(bootstrap_servers=target.node.address) as admin:
         admin.create_acls([AclBinding(AclResourceType.TOPIC, "*", "User:ANONYMOUS", Operation.ALL)])
         admin.create_acls(acls)
@@ -56,19 +78,30 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="barnabas-bench-") as name, ExitStack() as stack:
         folder = Path(name)
         make_stores(folder)
-        nodes = [secure(make_node(kind, folder), folder, SETTINGS) for kind in ("kafka", "barnabas")]
+        nodes = [
+            secure(make_node(kind, folder), folder, SETTINGS) for kind in ("kafka", "barnabas")
+        ]
         targets = [Target(stack.enter_context(node)) for node in nodes]
 
         def medians(measure):
             rounds = [[measure(target) for target in targets] for _ in range(ROUNDS + 1)][1:]
-            return [[statistics.median(figure) for figure in zip(*node, strict=True)] for node in zip(*rounds, strict=True)]
+            return [
+                [statistics.median(figure) for figure in zip(*node, strict=True)]
+                for node in zip(*rounds, strict=True)
+            ]
 
         def row(title, kafka, ours):
-            print(f"{title:<45} Kafka {number(kafka):>9}  Barnabas {number(ours):>9}  {ours / kafka:.2f}×")
+            print(
+                f"{title:<45} Kafka {number(kafka):>9}  Barnabas {number(ours):>9}  {ours / kafka:.2f}×"
+            )
 
         print(machine())
         kafka, ours = medians(lambda target: (*over_tls(target, folder), single_events(target)))
-        titles = ("produce 1 KB over SASL_SSL, events/s", "consume 1 KB over SASL_SSL, events/s", "single-event requests/s, no ACLs")
+        titles = (
+            "produce 1 KB over SASL_SSL, events/s",
+            "consume 1 KB over SASL_SSL, events/s",
+            "single-event requests/s, no ACLs",
+        )
         for each in zip(titles, kafka, ours, strict=True):
             row(*each)
         for target in targets:

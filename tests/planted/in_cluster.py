@@ -47,7 +47,7 @@ BUGS = (
     Bug(
         "internal topic made with the brokers at hand",
         "The first brokers to start make __consumer_offsets with fewer replicas than configured.",
-        "server/coordinators/internal_topics.py",
+        "server/controller/internal_topics.py",
         "return 1 if broker.is_whole_cluster else broker",
         "return len(broker.image.cluster.brokers) or broker",
         (f"{SCENARIO}[late-broker]",),

@@ -33,7 +33,7 @@ BUGS = (
         "any client is a replica",
         "A client without ClusterAction gets the replicas' memory and priority by its client id.",
         "server/network/connection.py",
-        "if context.may_act_as_node(self):",
+        "if not self._logging_in and context.may_act_as_node(self):",
         "if context:",
         ("tests/unit/server/test_traffic_classes.py::test_a_higher_class_needs_cluster_action",),
     ),

@@ -1,4 +1,4 @@
-"""A bound on the memory that all shards of a node keep for one kind of state.
+"""A limit on one kind of state that clients make a node keep: members, offsets, producers, configs.
 
 Decisions ask before they add something. Replay only counts, so what is in the log always loads.
 """
@@ -27,8 +27,14 @@ class Allowance:
     """`total`: the estimated bytes in use; `excess`: those of them beyond the ordinary size of their
     entries. `refused` is called with each refusal."""
 
-    def __init__(self, limit: int = UNBOUNDED, refused: Callable[[], None] | None = None) -> None:
-        self._limit = limit
+    def __init__(
+        self,
+        limit: int = UNBOUNDED,
+        refused: Callable[[], None] | None = None,
+        excess_limit: int | None = None,
+    ) -> None:
+        self.limit = limit
+        self._excess_limit = excess_limit
         self._refused = refused
         self.total = 0
         self.excess = 0
@@ -36,16 +42,21 @@ class Allowance:
     def fits(self, total: int, excess: int, *, known: bool) -> bool:
         """Whether so much more may be kept, for a newcomer or for somebody `known`. What does not
         grow always fits."""
-        limit = self._limit if known else self._limit - self._limit // RESERVE_SHARE
+        limit = self.limit if known else self.limit - self.limit // RESERVE_SHARE
+        excess_limit = limit // EXCESS_SHARE if self._excess_limit is None else self._excess_limit
         return (total <= 0 or self.total + total <= limit) and (
-            excess <= 0 or self.excess + excess <= limit // EXCESS_SHARE
+            excess <= 0 or self.excess + excess <= excess_limit
         )
+
+    def note_refusal(self) -> None:
+        """Something did not fit."""
+        if self._refused is not None:
+            self._refused()
 
     def admit(self, total: int, excess: int, *, known: bool) -> None:
         """Raises `KafkaError` COORDINATOR_NOT_AVAILABLE, which all clients retry, unless it `fits`."""
         if not self.fits(total, excess, known=known):
-            if self._refused is not None:
-                self._refused()
+            self.note_refusal()
             raise KafkaError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
                 "The coordinator has reached a memory limit; the node's log names the setting.",

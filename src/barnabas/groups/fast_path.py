@@ -1,4 +1,4 @@
-"""What members of classic groups say again and again: that they live, and how far they have come.
+"""The fast path for repeated heartbeats and offset commits of classic group members.
 
 A consumer sends the same Heartbeat for as long as its generation lasts, and commits that differ in
 the offset alone. What the rest of such a request stands for is kept in a `KnownMember` and a

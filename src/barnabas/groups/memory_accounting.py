@@ -1,4 +1,4 @@
-"""What the members of groups take of their allowance (`coordinator/allowance.py`)."""
+"""Counts the memory of group members against their allowance (`coordinator/allowance.py`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bytes of a file that leave for a socket without passing through this process."""
+"""A region of a file that `sendfile` passes to a socket without a copy in this process."""
 
 from __future__ import annotations
 

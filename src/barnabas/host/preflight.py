@@ -1,4 +1,4 @@
-"""Looks at this machine before a node starts on it: what `barnabas doctor` judges.
+"""Inspects disks, clock and limits of this machine for `barnabas doctor`.
 
 One small file is written in each folder that is looked at, and removed.
 """

@@ -20,7 +20,6 @@ from barnabas.server.controller.config_size_limit import ConfigSizeLimit
 from barnabas.server.controller.controller import Controller
 from barnabas.server.controller.producer_ids import ProducerIdAllocator
 from barnabas.server.coordinators.registry import Coordinators
-from barnabas.server.monitoring.limit_log import Refusals
 from barnabas.server.network.memory_budget import budgets
 from barnabas.server.replicas.fetch_sessions import FetchSessionCache
 from barnabas.server.replicas.partition import HostedPartition
@@ -28,6 +27,7 @@ from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.replicas.replication import Replication
 from barnabas.server.requests.authorization import Authorization
+from barnabas.server.requests.limit_log import LimitLog
 from barnabas.server.requests.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Mutations, Quotas
 from barnabas.server.requests.request_times import RequestRecorder
@@ -139,7 +139,7 @@ class Broker:
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.
         self.large_change = asyncio.Lock()
         metadata.admit = ConfigSizeLimit(self).admit
-        self.too_many_configs = Refusals(ports.clock, TOO_MANY_CONFIGS)
+        self.too_many_configs = LimitLog(ports.clock, TOO_MANY_CONFIGS)
         self.controller_role = Controller(self)
         self.controller = ControllerChannel(metadata, self.connector, self.controller_role.handle)
         self.replication = Replication(self, replica_manager)

@@ -65,7 +65,7 @@ LISTED: tuple[Listed, ...] = (
     Listed(
         "codec ids 5–7 in a batch",
         lambda found: found.api == "Produce" and "codec 5" in found.case,
-        "Kafka's answer is an accident",
+        "a Kafka bug",
         "records codec 5",
     ),
     Listed(

@@ -4,7 +4,9 @@ import kafkajs from 'kafkajs'
 
 const [address, ca, name, username, password] = process.argv.slice(2)
 const sasl = { mechanism: name.toLowerCase(), username, password, oauthBearerProvider: async () => ({ value: password }) }
-const producer = new kafkajs.Kafka({ brokers: [address], ssl: { ca: [readFileSync(ca)] }, sasl, logLevel: 0 }).producer()
+const ssl = { ca: [readFileSync(ca)] }
+// The test's sessions are shorter than the default threshold of 10 s.
+const producer = new kafkajs.Kafka({ brokers: [address], ssl, sasl, reauthenticationThreshold: 500, logLevel: 0 }).producer()
 await producer.connect()
 await producer.send({ topic: 'logins', messages: [{ value: 'x' }] })
 await producer.disconnect()

@@ -87,7 +87,7 @@ def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
     """It sends for longer than a session lasts."""
     file = write_properties(tmp_path / "client", login(ours, folder, mechanism))
     allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={(folder / 'token').as_uri()}"
-    words = f"--topic logins --num-records 30 --record-size 10 --throughput 10 --command-config {file} --print-metrics"
+    words = f"--topic logins --num-records 50 --record-size 10 --throughput 10 --command-config {file} --print-metrics"
     lines = run(
         java_command(
             "org.apache.kafka.tools.ProducerPerformance", *words.split(), options=(allowed,)
@@ -98,7 +98,7 @@ def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
         for line in lines.splitlines()
         if line.startswith("producer-metrics")
     }
-    assert float(metrics["record-send-total"]) == 30
+    assert float(metrics["record-send-total"]) == 50
     assert float(metrics["successful-reauthentication-total"]) >= 1
     assert (
         float(metrics["record-error-total"]) == float(metrics["failed-reauthentication-total"]) == 0
@@ -167,7 +167,7 @@ def observed(node, folder, acls, wanted):
         until(lambda: set(admin.describe_acls()) == acls)
         visible = sorted(user.list_topics())
         rights = {
-            name: topic.authorized_operations
+            name: topic.operations
             for name, topic in user.describe_topics(
                 visible, include_authorized_operations=True
             ).items()

@@ -1,4 +1,4 @@
-"""Classic groups as Kafka describes them, told as plainly as possible (facts: coordinators, 2 and 5).
+"""Classic groups as Kafka describes them, told as plainly as possible.
 
 One flat list of members, one clock, deadlines that are looked up instead of timers, and the answers
 to requests as tuples. Nothing here is shared with `barnabas.groups`.

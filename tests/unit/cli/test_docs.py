@@ -47,7 +47,9 @@ def missing(line: str) -> list[str]:
     return wrong
 
 
-@pytest.mark.parametrize("page", ["kafka-scripts.md", "command-line.md", "operations.md", "security.md"])
+@pytest.mark.parametrize(
+    "page", ["kafka-scripts.md", "command-line.md", "operations.md", "security.md"]
+)
 def test_what_a_page_says_can_be_typed(page: str) -> None:
     found = commands(page)
     assert len(found) > 5

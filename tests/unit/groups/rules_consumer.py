@@ -1,4 +1,4 @@
-"""The rules of consumer groups (KIP-848), sections 3 and 4 of the facts, and their tests.
+"""The rules of consumer groups (KIP-848), and their tests.
 
 See `rules`, which puts all of them together.
 """

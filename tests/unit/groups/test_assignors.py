@@ -1,4 +1,4 @@
-"""The assignors by their rules (facts/coordinators.md, section 3); Kafka's own are asked in
+"""The assignors by their rules; Kafka's own are asked in
 tests/interop/test_consumer_group_truth.py."""
 
 from __future__ import annotations

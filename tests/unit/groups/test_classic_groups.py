@@ -1,4 +1,4 @@
-"""Classic groups, rule by rule (facts: coordinators, section 2)."""
+"""Classic groups, rule by rule."""
 
 from __future__ import annotations
 

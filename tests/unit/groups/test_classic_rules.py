@@ -1,4 +1,4 @@
-"""Rules of classic groups and offsets that need no story (facts: coordinators, 2, 5 and 8)."""
+"""Rules of classic groups and offsets that need no story."""
 
 from __future__ import annotations
 

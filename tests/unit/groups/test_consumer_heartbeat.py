@@ -1,4 +1,4 @@
-"""ConsumerGroupHeartbeat: one test for each rule of facts/coordinators.md, section 3."""
+"""ConsumerGroupHeartbeat: one test for each rule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Between the protocols, offline and online, both ways: facts/coordinators.md, section 4."""
+"""Between the protocols, offline and online, both ways."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Offsets of consumer groups, and what administrators see: facts/coordinators.md, section 5."""
+"""Offsets of consumer groups, and what administrators see."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Subscriptions by regular expression: facts/coordinators.md, section 3."""
+"""Subscriptions by regular expression."""
 
 from __future__ import annotations
 

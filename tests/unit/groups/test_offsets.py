@@ -1,4 +1,4 @@
-"""Committed offsets, rule by rule (facts: coordinators, section 5)."""
+"""Committed offsets, rule by rule."""
 
 from __future__ import annotations
 

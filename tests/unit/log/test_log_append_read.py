@@ -1,4 +1,4 @@
-"""Appending, rolling, indexing and reading of one log (facts: log-format 5, 11; replication 3.3)."""
+"""Appending, rolling, indexing and reading of one log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The formats of the log's files, byte by byte (facts: log-format sections 1, 5, 7, 8)."""
+"""The formats of the log's files, byte by byte."""
 
 from __future__ import annotations
 

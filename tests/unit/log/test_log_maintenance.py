@@ -1,4 +1,4 @@
-"""Retention and checkpoints (facts: log-format 7, 12, 15)."""
+"""Retention and checkpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Creation, truncation and deletion of logs (facts: log-format 7, 15)."""
+"""Creation, truncation and deletion of logs."""
 
 from __future__ import annotations
 

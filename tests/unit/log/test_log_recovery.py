@@ -1,4 +1,4 @@
-"""Opening directories as crashes, Kafka and bit rot leave them (facts: log-format section 14)."""
+"""Opening directories as crashes, Kafka and bit rot leave them."""
 
 from __future__ import annotations
 

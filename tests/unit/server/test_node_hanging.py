@@ -11,7 +11,7 @@ from barnabas.metadata.controller.decision import Decision
 from barnabas.metadata.record_types import PartitionChangeRecord
 from barnabas.records.builder import build_batch
 from barnabas.server.broker import Broker
-from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE
+from barnabas.server.controller.internal_topics import TRANSACTION_STATE
 from barnabas.server.replicas.append import append_own
 from barnabas.transactions.records.transaction_log_key import TransactionLogKey
 from barnabas.transactions.records.transaction_log_value import TransactionLogValue

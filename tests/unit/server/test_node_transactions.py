@@ -1,7 +1,4 @@
-"""Transactions on a node: what is written in them, what is seen of it, and how they end.
-
-Rules: facts, coordinators, sections 9, 11 and 12; the old bugs are those of proof, section 1.
-"""
+"""Transactions on a node: what is written in them, what is seen of it, and how they end."""
 
 from __future__ import annotations
 

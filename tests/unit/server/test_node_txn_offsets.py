@@ -1,7 +1,4 @@
-"""Offsets that are committed with a transaction, markers that others write, the topic of transactions.
-
-Rules: facts, coordinators, sections 9 to 11.
-"""
+"""Offsets that are committed with a transaction, markers that others write, the topic of transactions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of transactions and idempotence, sections 9 to 12 of the facts, and their tests.
+"""The rules of transactions and idempotence, and their tests.
 
 Also the old faults of other systems (section 1 of the project's notes on proof) that concern them.
 See tests/unit/groups/rules.py, which puts all rules together.

@@ -1,4 +1,4 @@
-"""EndTxn and what follows, rule by rule (facts: coordinators, section 9)."""
+"""EndTxn and what follows, rule by rule."""
 
 from __future__ import annotations
 

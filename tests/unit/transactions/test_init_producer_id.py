@@ -1,4 +1,4 @@
-"""InitProducerId with a transactional id, rule by rule (facts: coordinators, section 9)."""
+"""InitProducerId with a transactional id, rule by rule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AddPartitionsToTxn, rule by rule (facts: coordinators, sections 9 and 11)."""
+"""AddPartitionsToTxn, rule by rule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""__transaction_state, rule by rule (facts: coordinators, section 10), and what admins see of it."""
+"""__transaction_state, rule by rule, and what admins see of it."""
 
 from __future__ import annotations
 

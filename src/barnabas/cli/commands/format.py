@@ -204,7 +204,7 @@ def _credentials(texts: Sequence[str], levels: Mapping[str, int]) -> list[Messag
     if texts and levels[METADATA_VERSION] < MV_SCRAM:
         raise Failure("--add-scram needs --release-version 3.5 or later.", Exit.USAGE)
     try:
-        return [parse_scram(text, HostRandom()) for text in texts]
+        return [parse_scram(text, HostRandom().bytes(32)) for text in texts]
     except ValueError as error:
         raise Failure(f"--add-scram: {error}.", Exit.USAGE) from None
 

@@ -1,4 +1,4 @@
-"""The member ids that a node has given out last."""
+"""Member ids that were issued recently and not yet used to join (KIP-394)."""
 
 from __future__ import annotations
 

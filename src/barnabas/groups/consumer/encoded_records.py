@@ -1,4 +1,4 @@
-"""The records that a rebalance writes for each member: made bytes, and replayed, without messages.
+"""The per-member records of a rebalance, encoded and replayed without message objects.
 
 Their bytes are those of the messages, and what they do to a group is what `replay.py` does with them.
 """

@@ -1,4 +1,4 @@
-"""What the members of a group are to own, with what an assignor would otherwise count each time."""
+"""A group's target assignment, with the counts that assignors need kept up to date."""
 
 from __future__ import annotations
 

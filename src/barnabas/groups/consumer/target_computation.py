@@ -1,4 +1,4 @@
-"""The target assignment of a group: when it is computed anew, and by whom."""
+"""Decides when a group's target assignment is recomputed, and runs the assignor."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What deleted topics and large groups leave behind: tombstones for their offsets, a few at a time.
+"""Writes tombstones for the offsets of deleted topics and large groups, in small batches.
 
 What is committed in the meantime stays: a topic, or a group, of that name may be there again.
 """

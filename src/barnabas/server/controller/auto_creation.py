@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.config.own import AUTO_CREATE_WAIT_MS
 from barnabas.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
+from barnabas.server.controller.internal_topics import ensure_topic
 from barnabas.server.controller.topic_creation import create
-from barnabas.server.coordinators.internal_topics import ensure_topic
 from barnabas.server.requests.request import Origin
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -35,7 +35,7 @@ LINES_MS: Final = 10_000
 _THERE: Final = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
-class Refusals:
+class RecentFailures:
     """Tells the log of topics that can't be made. Clients choose their names, and ask for them again
     and again: each request has one line at most, and all together have few."""
 
@@ -66,7 +66,7 @@ class AutoCreation:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._refusals = Refusals(broker.clock)
+        self._refusals = RecentFailures(broker.clock)
         self._under_way: dict[str, asyncio.Future[None]] = {}
 
     async def create(self, names: Sequence[str], request: Request) -> None:

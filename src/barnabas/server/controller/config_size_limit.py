@@ -1,11 +1,12 @@
-"""The bound on dynamic configs and client quotas, whose names anybody may make up."""
+"""A limit on the memory of dynamic configs and client quotas."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from barnabas.config.own import CONFIGS_BYTES
-from barnabas.server.monitoring.limit_log import Refusals
+from barnabas.coordinator.allowance import Allowance
+from barnabas.server.requests.limit_log import LimitLog
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -17,17 +18,20 @@ class ConfigSizeLimit:
     """Asked before a change of metadata is appended. Replay does not ask, so a log always loads."""
 
     def __init__(self, broker: Broker) -> None:
-        self._limit = broker.config.get_int(CONFIGS_BYTES)
+        limit = broker.config.get_int(CONFIGS_BYTES)
         self._text = (
-            f"Configs and quotas have reached {CONFIGS_BYTES}={self._limit}: "
+            f"Configs and quotas have reached {CONFIGS_BYTES}={limit}: "
             "delete some, or raise the setting."
         )
-        self._refusals = Refusals(broker.clock, f"requests are refused. {self._text}")
+        self._allowance = Allowance(
+            limit, LimitLog(broker.clock, f"requests are refused. {self._text}").note
+        )
 
     def admit(self, old: MetadataImage, new: MetadataImage) -> None:
         """Raises `KafkaError` THROTTLING_QUOTA_EXCEEDED if they grow, and beyond the limit."""
-        if _weight(new) > max(self._limit, _weight(old)):
-            self._refusals.note()
+        self._allowance.total = before = _weight(old)
+        if not self._allowance.fits(_weight(new) - before, 0, known=True):
+            self._allowance.note_refusal()
             raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, self._text)
 
 

@@ -19,12 +19,12 @@ from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.settings import ConsumerGroupSettings, GroupSettings
 from barnabas.groups.shard import GroupShard
 from barnabas.metadata.features import GROUP_VERSION
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS, partitions_wanted
 from barnabas.server.coordinators.fast_path import KnownRequests
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, partitions_wanted
 from barnabas.server.coordinators.metadata_view import GroupConfigs, ImageTopics
 from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
-from barnabas.server.monitoring.limit_log import Refusals, allowance_of
+from barnabas.server.requests.limit_log import LimitLog, allowance_of
 from barnabas.server.requests.limits import SUBSCRIBED_BYTES
 from barnabas.wire.errors import ErrorCode
 
@@ -55,7 +55,7 @@ class GroupCoordinator:
         self._joining = JoiningMembers()
         self._clearing = False
         """Whether deleted topics and groups are being cleared up after."""
-        self._too_large = Refusals(
+        self._too_large = LimitLog(
             broker.clock,
             "a group is not deleted: it has too many offsets for one batch; delete them topic by "
             f"topic first, or raise max.message.bytes of {CONSUMER_OFFSETS}",

@@ -34,7 +34,7 @@ INFLATED_BYTES: Final = 32 << 20
 INFLATE_HERE_BYTES: Final = 4 << 10
 
 
-class Doors(NamedTuple):
+class LoadPorts(NamedTuple):
     """What a load needs of the node."""
 
     executor: Executor
@@ -44,28 +44,28 @@ class Doors(NamedTuple):
 
 
 async def load_shard(
-    hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, job: Job
+    hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: Job
 ) -> int:
     """Replay everything in the partition; the number of records.
 
     What cannot be understood is left out with a warning, as Kafka does. Raises `KafkaError` when the
     partition is no longer served, `OSError` and `LogDamaged` from reading it.
     """
-    return await _Load(hosted, shard, types, doors, job).run()
+    return await _Load(hosted, shard, types, ports, job).run()
 
 
 class _Load:
     """One load. It runs in the time slices of its job."""
 
     def __init__(
-        self, hosted: HostedPartition, shard: Shard, types: RecordTypes, doors: Doors, job: Job
+        self, hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: Job
     ) -> None:
         self._hosted = hosted
         self._topic = str(hosted.topic)
         self._shard = shard
         self._bulk = shard if isinstance(shard, BulkShard) else None
         self._types = types
-        self._doors = doors
+        self._ports = ports
         self._job = job
 
     async def run(self) -> int:
@@ -79,12 +79,12 @@ class _Load:
                 raise KafkaError(self._hosted.error())
             if source.written_offset < source.end_offset:
                 # Another coordinator has just appended its marker.
-                await self._doors.clock.sleep(1)
+                await self._ports.clock.sleep(1)
                 await self._job.next_slice()
                 continue
             found = read(source, offset, READ_BYTES, source.written_offset, at_least_one=True)
             if isinstance(found, ColdRead):
-                found = await found.run(self._doors.executor)
+                found = await found.run(self._ports.executor)
                 await self._job.next_slice()
             begun = offset
             for position, header in iter_batches(found.data):
@@ -116,7 +116,7 @@ class _Load:
         return sum(len(columns.keys) for columns in pieces)
 
     async def _pause(self) -> None:
-        self._doors.keep()
+        self._ports.keep()
         await self._job.next_slice()
 
     async def _payload(self, data: Buffer, position: int, header: BatchHeader) -> bytes:
@@ -124,7 +124,7 @@ class _Load:
         work = partial(read_payload, data, position, header, limit=INFLATED_BYTES)
         if header.codec == 0 or header.size <= INFLATE_HERE_BYTES:
             return work()
-        payload = await self._doors.executor.run(work)
+        payload = await self._ports.executor.run(work)
         await self._job.next_slice()
         return payload
 

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from barnabas.records.control import EndMarker, build_marker
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.replicas.append import append_own
 from barnabas.wire.errors import ErrorCode
 

@@ -15,7 +15,7 @@ from barnabas.coordinator.placement import partition_for
 from barnabas.log.errors import LogDamaged
 from barnabas.records.batch import read_header
 from barnabas.records.builder import NewRecord, build_batch, cuts
-from barnabas.server.coordinators.loading import Doors, client_error, load_shard
+from barnabas.server.coordinators.loading import LoadPorts, client_error, load_shard
 from barnabas.server.coordinators.timers import Timers
 from barnabas.server.replicas.append import append_own
 from barnabas.server.replicas.partition import HostedPartition
@@ -436,9 +436,9 @@ class CoordinatorRuntime(Generic[S]):
         slot.hosted = hosted
         slot.epoch = hosted.replica.leader_epoch
         try:
-            doors = Doors(broker.executor, broker.clock, broker.keep)
+            ports = LoadPorts(broker.executor, broker.clock, broker.keep)
             job = broker.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
-            count = await load_shard(hosted, slot.shard, self._types, doors, job)
+            count = await load_shard(hosted, slot.shard, self._types, ports, job)
         except KafkaError as failure:
             error = failure.code
         except (OSError, LogDamaged) as failure:

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.config.own import TRANSACTIONS_BYTES
 from barnabas.metadata.features import TRANSACTION_VERSION
-from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE, partitions_wanted
+from barnabas.server.controller.internal_topics import TRANSACTION_STATE, partitions_wanted
 from barnabas.server.coordinators.markers import Marker, deliver_markers
 from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
-from barnabas.server.monitoring.limit_log import allowance_of
+from barnabas.server.requests.limit_log import allowance_of
 from barnabas.transactions.record_types import TRANSACTION_RECORDS
 from barnabas.transactions.settings import TransactionSettings
 from barnabas.transactions.shard import TransactionShard

@@ -20,7 +20,7 @@ from barnabas.records.batch import (
     BatchHeader,
     read_header,
 )
-from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE
+from barnabas.server.controller.internal_topics import TRANSACTION_STATE
 from barnabas.server.replicas.append import InTransaction
 from barnabas.transactions.partitions import places_of
 from barnabas.wire.errors import ErrorCode, KafkaError

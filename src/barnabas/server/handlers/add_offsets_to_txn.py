@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequest
 from barnabas.wire.messages.add_offsets_to_txn_response import AddOffsetsToTxnResponse

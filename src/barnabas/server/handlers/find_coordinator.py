@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.coordinator.placement import partition_for
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, TRANSACTION_STATE
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS, TRANSACTION_STATE
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import (

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.coordinator.effects import Effects
 from barnabas.coordinator.expressions import BadExpression, check_expression, whole_matcher
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.internal_topics import TRANSACTION_STATE
+from barnabas.server.controller.internal_topics import TRANSACTION_STATE
 from barnabas.transactions.administration import Filters
 from barnabas.transactions.transaction import STATE_NAMES
 from barnabas.wire.errors import ErrorCode, KafkaError

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 from barnabas.coordinator.effects import Effects, Now
 from barnabas.groups.offsets.commit import refuse_commit
 from barnabas.security.operations import Operation, ResourceType
+from barnabas.server.coordinators.chunked_commits import commit_in_parts
 from barnabas.server.coordinators.groups import context_of
 from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
-from barnabas.server.scheduling.chunking import commit_in_parts, is_large, merged
+from barnabas.server.scheduling.chunking import is_large, merged
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequest
 from barnabas.wire.messages.offset_commit_request import OffsetCommitRequestPartition as Partition

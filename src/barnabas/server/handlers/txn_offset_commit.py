@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final
 from barnabas.groups.offsets.commit import refuse_txn_commit
 from barnabas.records.batch import NO_SEQUENCE
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
+from barnabas.server.coordinators.chunked_commits import commit_in_parts
 from barnabas.server.coordinators.loading import client_error
 from barnabas.server.coordinators.verification import Producer, ask_coordinator, is_forged
-from barnabas.server.scheduling.chunking import commit_in_parts, is_large, merged
+from barnabas.server.scheduling.chunking import is_large, merged
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequest,

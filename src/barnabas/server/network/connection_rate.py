@@ -1,4 +1,4 @@
-"""Connections of one listener that come faster than they may (KIP-612).
+"""Delays new connections of a listener that exceed its connection rate (KIP-612).
 
 Kafka stops accepting for a while, and what connects meanwhile waits in the kernel's queue. Here the
 connection is accepted, and nothing of it is read until its turn comes: its client sees the same.

@@ -1,4 +1,4 @@
-"""What is raised when an address of the configuration can't be opened."""
+"""The error for a listener that cannot be opened."""
 
 from __future__ import annotations
 

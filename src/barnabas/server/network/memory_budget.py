@@ -1,4 +1,4 @@
-"""What the connections of a node may hold together: frames on their way in, answers on their way out.
+"""Bounds the memory that connections hold together: incoming frames and unsent responses.
 
 Frames: one connection costs what has arrived (`connection.py`), all of them together a budget. A
 frame that would go beyond it waits: its connection is not read until others have finished. One

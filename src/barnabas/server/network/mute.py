@@ -1,4 +1,4 @@
-"""A connection of which nothing is read for a while: its client has used up a quota (KIP-219).
+"""Stops reading a connection while its client is throttled by a quota (KIP-219).
 
 What the client was asked to wait for was answered at once. What it has sent since stays in the
 socket, or where it lay when the connection was muted.

@@ -1,4 +1,4 @@
-"""A frame that has not arrived whole: memory for what came, and more of it as more comes."""
+"""A frame that has not fully arrived. Its buffer grows with the bytes received."""
 
 from __future__ import annotations
 

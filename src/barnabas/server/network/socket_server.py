@@ -1,9 +1,10 @@
-"""The open listeners of a node: those of its configuration, also when that changes while it runs."""
+"""Opens and closes a node's listeners, at the start and when its configuration changes."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.endpoints import PROTOCOLS
@@ -13,11 +14,13 @@ from barnabas.config.values import ConfigError
 from barnabas.metadata.image.cluster import Endpoint
 from barnabas.ports import Network
 from barnabas.security.principal import ANONYMOUS
-from barnabas.server.broker import Broker
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.network.errors import opening
 from barnabas.server.network.listener import ListenerContext
 from barnabas.server.requests.dispatch import build_table, unsupported_api_versions
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
 
 log = logging.getLogger("barnabas.server")
 

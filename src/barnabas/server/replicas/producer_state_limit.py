@@ -11,7 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from barnabas.config.own import PRODUCERS_MAX
-from barnabas.server.monitoring.limit_log import Refusals
+from barnabas.coordinator.allowance import Allowance
+from barnabas.server.requests.limit_log import LimitLog
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -32,22 +33,22 @@ class ProducerStateLimit:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._limit = broker.config.get_int(PRODUCERS_MAX)
-        self._count = 0
+        limit = broker.config.get_int(PRODUCERS_MAX)
         self._strangers: set[tuple[str, int, int]] = set()
         """Topic, partition, producer id."""
         self._recount_ms = self._any_sequence_ms = broker.clock.monotonic_ms()
-        self._refusals = Refusals(
+        limit_log = LimitLog(
             broker.clock,
-            f"new producers are refused: partitions remember {PRODUCERS_MAX}={self._limit}, or "
+            f"new producers are refused: partitions remember {PRODUCERS_MAX}={limit}, or "
             f"made-up ids take 1/{STRANGERS_SHARE} of it; look for a client that keeps making "
             "producers, lower producer.id.expiration.ms, or raise the setting",
         )
+        self._allowance = Allowance(limit, limit_log.note, -(-limit // STRANGERS_SHARE))
 
     def watch(self, hosted: HostedPartition) -> None:
         """A partition is opened, with whatever its log holds."""
         producers = hosted.log.producers
-        self._count += producers.entries
+        self._allowance.total += producers.entries
         producers.admit = partial(self._admit_batch, hosted.topic, hosted.index)
 
     def _admit_batch(self, topic: str, index: int, producer_id: int, sequence: int) -> bool:
@@ -56,7 +57,7 @@ class ProducerStateLimit:
         if not 0 <= producer_id < self._broker.image.producer_ids.next_producer_id:
             return self._admit_stranger(topic, index, producer_id)
         room = self._has_room(stranger=False)
-        self._count += room
+        self._allowance.total += room
         return room
 
     def admit_marker(
@@ -71,15 +72,15 @@ class ProducerStateLimit:
         if hosted.log.producers.knows(producer_id):
             return True
         issued = 0 <= producer_id < self._broker.image.producer_ids.next_producer_id
-        if own or (peer and issued and self._count < 2 * self._limit):
-            self._count += 1
+        if own or (peer and issued and self._allowance.total < 2 * self._allowance.limit):
+            self._allowance.total += 1
             return True
         return self._admit_stranger(hosted.topic, hosted.index, producer_id)
 
     def admit_transaction(self, producer_id: int, places: Iterable[tuple[str, int]]) -> bool:
         """Whether partitions may join a transaction: each will remember its marker."""
         return (
-            self._count < self._limit
+            self._allowance.total < self._allowance.limit
             or all(self._is_known(topic, index, producer_id) for topic, index in places)
             or self._has_room(stranger=False)
         )
@@ -87,7 +88,7 @@ class ProducerStateLimit:
     def _admit_stranger(self, topic: str, index: int, producer_id: int) -> bool:
         if not self._has_room(stranger=True):
             return False
-        self._count += 1
+        self._allowance.total += 1
         self._strangers.add((topic, index, producer_id))
         return True
 
@@ -95,19 +96,20 @@ class ProducerStateLimit:
         now_ms = self._broker.clock.monotonic_ms()
         if self._is_full(stranger) and now_ms >= self._recount_ms:
             self._recount_ms = now_ms + RECOUNT_MS
-            self._count = sum(each.log.producers.entries for each in self._broker.partitions)
+            self._allowance.total = sum(
+                each.log.producers.entries for each in self._broker.partitions
+            )
             self._strangers = {each for each in self._strangers if self._is_known(*each)}
         if not self._is_full(stranger):
             return True
         if not stranger:
             self._any_sequence_ms = now_ms + IN_ORDER_MS
-        self._refusals.note()
+        self._allowance.note_refusal()
         return False
 
     def _is_full(self, stranger: bool) -> bool:
-        return self._count >= self._limit or (
-            stranger and len(self._strangers) * STRANGERS_SHARE >= self._limit
-        )
+        self._allowance.excess = len(self._strangers)
+        return not self._allowance.fits(1, stranger, known=True)
 
     def _is_known(self, topic: str, index: int, producer_id: int) -> bool:
         hosted = self._broker.partitions.opened(topic, index)

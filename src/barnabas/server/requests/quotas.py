@@ -1,4 +1,4 @@
-"""Quotas at work: what requests cost is counted, and who is above a limit is not read for a while.
+"""Charges requests to client quotas, and mutes connections that exceed them.
 
 Every answer goes out at once and says how long the client is throttled; the connection is muted for
 as long (KIP-219). While no quota is set `active` is false, and nobody asks.

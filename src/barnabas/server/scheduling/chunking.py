@@ -21,9 +21,8 @@ from barnabas.metadata.controller.decision import (
 )
 from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.steps import Steps, paced
-from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.server.scheduling.time_slicing import pieces
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
 )
@@ -36,8 +35,6 @@ from barnabas.wire.messages.txn_offset_commit_request import TxnOffsetCommitRequ
 from barnabas.wire.messages.txn_offset_commit_response import TxnOffsetCommitResponseTopic
 
 if TYPE_CHECKING:
-    from barnabas.coordinator.effects import Effects, Now
-    from barnabas.groups.shard import GroupShard
     from barnabas.server.broker import Broker
 
 #: Records of one part, about: deciding, appending and publishing one takes 20 to 100 microseconds.
@@ -52,7 +49,6 @@ Answer = TypeVar("Answer")
 #: Offsets that are decided, written and replayed at one go: about a millisecond. (16 cost a third more.)
 AT_ONCE: Final = 32
 
-M = TypeVar("M", OffsetCommitRequest, TxnOffsetCommitRequest)
 P = TypeVar(
     "P",
     OffsetCommitRequest,
@@ -125,29 +121,6 @@ async def merged(broker: Broker, topics: Iterable[T], key: Callable[[T], object]
         else:
             first.partitions += topic.partitions
     return whole
-
-
-async def commit_in_parts(
-    broker: Broker,
-    message: M,
-    decide: Callable[[M, FutureHandle, GroupShard, Now], Effects],
-    refuse: Callable[[M, ErrorCode], Any],
-) -> list[Any]:
-    """The answers to the parts, in their order; `refuse` makes that of one which failed."""
-    parts, tickets = list[M](), list[FutureHandle]()
-    runtime = broker.coordinators.groups.runtime
-    async for part in broker.slices.each(partition_chunks(message), at_once=1):
-        parts.append(part)
-        ticket = FutureHandle()
-        tickets.append(ticket)
-        runtime.run(message.group_id, partial(decide, part, ticket), ticket)
-    answers = []
-    for at, ticket in enumerate(tickets):
-        try:
-            answers.append(await ticket.response())
-        except KafkaError as error:
-            answers.append(refuse(parts[at], error.code))
-    return answers
 
 
 # -- changes of the metadata ---------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""The log cleaner of a node: its settings from the configs, its news into the log."""
+"""Builds the log cleaner from the node's configuration, and logs its reports."""
 
 from __future__ import annotations
 

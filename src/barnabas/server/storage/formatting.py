@@ -76,7 +76,7 @@ def parse_voters(text: str, listener: str) -> VotersRecord:
     return VotersRecord(voters=voters)
 
 
-def parse_scram(text: str, random: Random) -> Message:
+def parse_scram(text: str, new_salt: bytes) -> Message:
     """A credential from `SCRAM-SHA-256=[name=alice,password=secret]`, as Kafka's storage tool takes
     it. Raises ValueError, which quotes no value."""
     found = re.fullmatch(r"\s*([A-Z0-9-]+)=\[(.*)\]\s*", text, re.DOTALL)
@@ -96,7 +96,7 @@ def parse_scram(text: str, random: Random) -> Message:
     iterations = values.get("iterations", str(MIN_ITERATIONS))
     if not _number(iterations, MAX_ITERATIONS) or int(iterations) < MIN_ITERATIONS:
         raise ValueError(f"iterations must be {MIN_ITERATIONS} to {MAX_ITERATIONS}")
-    salt = b64decode(values.get("salt", ""), validate=True) or random.bytes(32)
+    salt = b64decode(values.get("salt", ""), validate=True) or new_salt
     salted = b64decode(values.get("saltedpassword", ""), validate=True) or mechanism.salted(
         values["password"], salt, int(iterations)
     )

@@ -12,7 +12,7 @@ from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.records.batch import HEADER_SIZE, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.control import EndMarker, build_marker
-from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, Doors, load_shard
+from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, LoadPorts, load_shard
 from barnabas.server.replicas.append import append_own
 from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.scheduling.scheduler import BACKGROUND, MAX_CHECKS, SLICE_NS, Job, Scheduler
@@ -91,10 +91,10 @@ async def filled(desk: Desk, count: int = MANY) -> HostedPartition:
     return hosted
 
 
-def doors(desk: Desk, kept: list[None] | None = None) -> Doors:
+def doors(desk: Desk, kept: list[None] | None = None) -> LoadPorts:
     """Those of the node."""
     keep = (lambda: None) if kept is None else (lambda: kept.append(None))
-    return Doors(desk.broker.executor, desk.broker.clock, keep)
+    return LoadPorts(desk.broker.executor, desk.broker.clock, keep)
 
 
 def load(

@@ -13,8 +13,8 @@ from barnabas.groups.record_types import GROUP_RECORDS
 from barnabas.groups.records.offset_commit_key import OffsetCommitKey
 from barnabas.groups.records.offset_commit_value import OffsetCommitValue
 from barnabas.metadata.image.configs import TOPIC
+from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS, ensure_topic
 from barnabas.server.coordinators import runtime
-from barnabas.server.coordinators.internal_topics import CONSUMER_OFFSETS, ensure_topic
 from barnabas.server.coordinators.loading import client_error
 from barnabas.server.coordinators.runtime import LOAD_WAIT_MS, CoordinatorRuntime, Settings
 from barnabas.wire.errors import ErrorCode

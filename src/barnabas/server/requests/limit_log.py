@@ -1,4 +1,4 @@
-"""The log line that tells an operator which bound on kept state has been reached."""
+"""A rate-limited warning that a limit on kept state has been reached."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ log = logging.getLogger("barnabas.server")
 REPEAT_MS: Final = 60_000
 
 
-class Refusals:
+class LimitLog:
     """One warning a minute, however many requests are refused."""
 
     def __init__(self, clock: Clock, text: str) -> None:
@@ -39,4 +39,4 @@ def allowance_of(broker: Broker, setting: str, what: str, command: str) -> Allow
         f"requests are refused: {what} have reached {setting}={limit}, or unusually large ones "
         f"1/{EXCESS_SHARE} of it; look for the client with `barnabas {command}`, or raise the setting"
     )
-    return Allowance(limit, Refusals(broker.clock, text).note)
+    return Allowance(limit, LimitLog(broker.clock, text).note)
