@@ -6,7 +6,7 @@ Partitions count as equal, whatever their size.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 from typing import TypeAlias
@@ -46,8 +46,8 @@ class _Planner:
         self._racks = racks
         self._load = dict.fromkeys(sorted(racks), 0)
         #: By topic and broker: the partitions that it holds.
-        self._held: dict[str, dict[int, dict[TopicPartition, None]]] = defaultdict(
-            lambda: {broker: {} for broker in self._load}
+        self._held: dict[str, dict[int, OrderedDict[TopicPartition, None]]] = defaultdict(
+            lambda: {broker: OrderedDict() for broker in self._load}
         )
         for key, replicas in self.replicas.items():
             for broker in current[key]:
@@ -96,13 +96,24 @@ class _Planner:
                 if surplus < 1:
                     break
                 if surplus > 1 or load[source] - load[target] > 1:
-                    key = next((k for k in held[source] if self._may_move(k, source, target)), None)
+                    key = self._movable(held[source], source, target)
                     if key is not None:
                         position = self.replicas[key].index(source)
                         self._remove(key, source)
                         self._add(key, target, position)
                         return True
         return False
+
+    def _movable(
+        self, held: OrderedDict[TopicPartition, None], source: int, target: int
+    ) -> TopicPartition | None:
+        """Partitions that cannot move go to the end, so that the next search does not repeat them."""
+        for _ in range(len(held)):
+            key = next(iter(held))
+            if self._may_move(key, source, target):
+                return key
+            held.move_to_end(key)
+        return None
 
     def _may_move(self, key: TopicPartition, source: int, target: int) -> bool:
         if target in self.replicas[key]:
