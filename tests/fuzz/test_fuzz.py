@@ -31,7 +31,7 @@ SHORT = dict.fromkeys(MODULES, 4_000) | {
 SEEDS_APART = dict.fromkeys(MODULES, 1) | {"request": 11}
 """Each seed of a decoder costs its compilation: a short run takes some of them."""
 
-SLOW = ("framing", "request", "short ways", "between nodes")
+SLOW = ("framing", "request", "short ways", "between nodes", "quorum")
 
 LONG_SECONDS = 60
 LONG_SUM = 1_000_000

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from barnabas.client.errors import ClientError, ConnectionLost
 from barnabas.records.builder import build_batch
+from barnabas.testing.checkers import Violation
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages import alter_client_quotas_request as quotas
 from barnabas.wire.messages import alter_partition_reassignments_request as moves
@@ -30,6 +31,12 @@ from barnabas.wire.messages.elect_leaders_request import ElectLeadersRequest
 from barnabas.wire.messages.elect_leaders_response import ElectLeadersResponse
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
+from barnabas.wire.messages.list_offsets_request import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
+from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse
 from barnabas.wire.messages.produce_request import (
@@ -42,7 +49,7 @@ from barnabas.wire.messages.remove_raft_voter_request import RemoveRaftVoterRequ
 from barnabas.wire.messages.remove_raft_voter_response import RemoveRaftVoterResponse
 from tests.sim import cluster_hosts
 from tests.sim.cluster_invariants import UNCLEAN
-from tests.sim.node_clients import Client, RawProducer, RawReader, Run
+from tests.sim.node_clients import LATEST, Client, RawProducer, RawReader, Run
 from tests.sim.node_group_run import Feeder, LastReader
 from tests.sim.node_host import CONTROLLER_PORT, PORT, connect
 from tests.sim.node_members import ClassicMember, ConsumerMember
@@ -175,6 +182,28 @@ class RoutedFeeder(Routed, Feeder):
 
 class RoutedLastReader(Routed, LastReader):
     pass
+
+
+class EndWatcher(Routed):
+    """P7: the end offset that ListOffsets gives never falls, unless a deposed leader is asked."""
+
+    def __init__(self, *args) -> None:
+        super().__init__(*args)
+        self._ends = {}
+
+    async def work(self) -> None:
+        topic = self.random.choice(sorted(self.run.topics))
+        index = self.random.randrange(self.run.topics[topic])
+        wanted = ListOffsetsTopic(topic, [ListOffsetsPartition(index, timestamp=LATEST)])
+        answer = await self.ask(ListOffsetsRequest(-1, 0, [wanted], 1_000), ListOffsetsResponse)
+        found = answer.topics[0].partitions[0]
+        epoch, end = self._ends.get((topic, index), (-1, 0))
+        if found.error_code == ErrorCode.NONE and found.leader_epoch >= epoch:
+            self._ends[topic, index] = (found.leader_epoch, found.offset)
+            if found.offset < end:
+                text = f"{topic}-{index} ends at {found.offset}, it ended at {end}"
+                self.run.violations.append(Violation("P7", text))
+        await self.pause(300)
 
 
 class Careless(Routed):

@@ -4,6 +4,7 @@ tolerate; everything else may hit any number of nodes at once."""
 from __future__ import annotations
 
 import asyncio
+import re
 from contextlib import suppress
 from random import Random
 
@@ -12,9 +13,10 @@ from barnabas.testing.sim import DiskFault
 from tests.sim.cluster_clients import Operator
 from tests.sim.cluster_hosts import METADATA, Machine, SimCluster
 from tests.sim.cluster_invariants import UNCLEAN, Invariants
+from tests.sim.node_host import DATA
 
 CRASHES = ("kill", "power", "stop", "crash_point", "kill_all", "power_all", "disk_error")
-LOSSES = ("new_disk", "damage")
+LOSSES = ("new_disk", "damage", "lose_partition")
 LINKS = ("isolate", "isolate_controller", "one_way", "bridge", "clog", "pause", "stall")
 CHANGES = ("change_voters", "reassign", "elect_preferred")
 
@@ -144,6 +146,17 @@ class Faults:
             disk.flip_bit(path, pick.randrange(disk.file_size(path)), pick.randrange(8))
         elif path.endswith(".log"):
             disk.unlink(path)
+        machine.start()
+        await self.isolate(self._other(machine))
+
+    async def lose_partition(self, machine: Machine) -> None:
+        """Somebody has removed a partition's directory while the node was down."""
+        disk = machine.host.disk
+        await machine.stop() if self._pick.randrange(2) else machine.kill()
+        names = [name for name in disk.list_dir(DATA) if re.fullmatch(r"(a|b|in|out)-\d", name)]
+        if names:
+            disk.remove_tree(f"{DATA}/{self._pick.choice(names)}")
+            disk.sync_dir(DATA)
         machine.start()
         await self.isolate(self._other(machine))
 

@@ -37,8 +37,6 @@ class Invariants:
         """The committed image with the highest offset so far."""
         self.counts: dict[str, int] = {}
         """How often each effect was carried out: a run should not be quiet by accident."""
-        self.lossy: set[int] = set()
-        """Nodes that have lost data and may not have registered again yet."""
         self._leaders = {}
         self._told = {}
         self._logs = {}

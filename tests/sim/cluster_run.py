@@ -10,7 +10,7 @@ import sys
 from dataclasses import dataclass, replace
 from random import Random
 
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import ClientError, ConnectionLost
 from barnabas.testing.checkers import Contents, History, Partition, Violation, check, check_events
 from barnabas.testing.checkers.events import Place
 from barnabas.testing.sim import FaultPlan, SimWorld
@@ -20,7 +20,7 @@ from tests.sim import cluster_clients as clients
 from tests.sim.cluster_faults import CHANGES, CRASHES, LINKS, LOSSES, Faults
 from tests.sim.cluster_hosts import BOTH, BROKER, CONTROLLER, SimCluster
 from tests.sim.cluster_invariants import UNCLEAN, Invariants
-from tests.sim.node_clients import LATEST, log_end, parse
+from tests.sim.node_clients import EARLIEST, LATEST, log_end, parse
 from tests.sim.node_end import _round_trip
 from tests.sim.node_group_run import NODE as GROUP_SETTINGS
 from tests.sim.node_group_run import exactly_once
@@ -50,6 +50,8 @@ SETTINGS = {
     "unclean.leader.election.interval.ms": "500",
     "auto.create.topics.enable": "false",
     "group.initial.rebalance.delay.ms": "0",
+    "log.retention.check.interval.ms": "500",
+    "log.initial.task.delay.ms": "0",
     "log.cleaner.enable": "false",
     "log.message.timestamp.after.max.ms": str(2**63 - 1),  # clocks are hours apart
 }
@@ -233,6 +235,9 @@ class ClusterSeed:
                 "retention.ms": "-1",
                 "internal.segment.bytes": pick.choice(("2000", "99999")),
             }
+            if name == "b":
+                configs |= {"internal.segment.bytes": "1000", "retention.bytes": "1000"}
+                self.run.expiring.add(name)
             await self._create(name, partitions, configs)
             self.run.topics[name] = partitions
         if knobs.unclean:
@@ -259,6 +264,7 @@ class ClusterSeed:
                 once = number == 0 or pick.randrange(2) == 0
                 workers.append(clients.Producer(run, host, f"p{number}", acks=-1, idempotent=once))
             workers.append(clients.Reader(run, host, "reader", sessions=False))
+            workers.append(clients.EndWatcher(run, host, "watcher"))
         if self.knobs.unclean:
             workers.append(clients.Careless(run, host, "careless"))
         if self.knobs.workload == GROUPS:
@@ -351,17 +357,22 @@ class ClusterSeed:
             return
         while (end := await log_end(reader, topic, index, LATEST)) is None:
             await reader.pause(200)
+        while (start := await log_end(reader, topic, index, EARLIEST)) is None:
+            await reader.pause(200)
         while (topic_id := await reader.topic_id(topic)) is None:
             await reader.pause(200)
-        contents = Contents(0, end, [], [])
-        while (offset := len(contents.records)) < end:
+        contents = Contents(start, end, [], [])
+        while (offset := start + len(contents.records)) < end:
             wanted = FetchPartition(index, fetch_offset=offset, partition_max_bytes=1 << 20)
             request = FetchRequest(
                 max_wait_ms=100, min_bytes=1, topics=[FetchTopic(topic, topic_id, [wanted])]
             )
             answer = await reader.ask(request, FetchResponse)
-            records, batches = parse(answer.responses[0].partitions[0].records or b"")
-            contents.records += records
+            found = answer.responses[0].partitions[0]
+            if found.error_code:
+                raise ConnectionLost("retention or an election came in between: read it again")
+            records, batches = parse(found.records or b"")
+            contents.records += [record for record in records if record[0] >= offset]
             contents.batches += batches
         self.run.history.contents[Partition(topic_id, index)] = contents
 

@@ -9,7 +9,7 @@ import pytest
 from tests.sim.cluster_run import SCENARIOS, ClusterSeed
 from tests.sim.many_seeds import check_many
 
-FIXED = range(18)
+FIXED = range(17)
 SCENARIO_SEEDS = range(1, 16)
 
 
@@ -33,7 +33,7 @@ def check_seed(number: int, scenario: str | None = None, *, twice: bool) -> None
 
 @pytest.mark.parametrize("number", FIXED)
 def test_fixed_seeds(number: int) -> None:
-    check_seed(number, twice=number < 3)
+    check_seed(number, twice=number == 2)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)

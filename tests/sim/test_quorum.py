@@ -254,6 +254,29 @@ def test_a_voter_that_lost_records_elects_nobody_until_it_has_them_again(loss) -
         await s.other_leader(leader)
 
 
+def test_a_quorum_that_lost_a_majority_of_its_logs_starts_from_a_copy() -> None:
+    @Story(THREE)
+    async def _(s: Story) -> None:
+        await s.up()
+        await s.put("k")
+        survivor, lost = s.active, s.followers()
+        for machine in lost:
+            machine.kill()
+        await survivor.stop()
+        source = survivor.host.disk
+        for machine in lost:
+            machine.erase()
+            machine.format()
+            machine.host.disk.make_dirs(METADATA)
+            for path in (f"{METADATA}/{name}" for name in source.list_dir(METADATA)):
+                data = source.open(path).pread(source.file_size(path), 0)
+                machine.host.disk.open(path, create=True).pwritev([data], 0)
+        for machine in s.machines:
+            machine.start()
+        await s.healthy()
+        assert [s.names(machine) for machine in s.machines] == [{"k"}] * 3
+
+
 def test_a_replaced_disk_is_no_voter_and_replaces_its_entry_by_itself() -> None:
     @Story(THREE, dynamic=True)
     async def _(s: Story) -> None:

@@ -92,8 +92,8 @@ def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -
     try:
         election = read_quorum_state(disk, directory)
         loaded = _load(settings, pool, ports, static)
-        if election is not None and not election.catching_up and others:
-            _check_epoch(loaded, election)
+        if election is not None and others:
+            _check_epochs(loaded, election)
     except (MetadataDamaged, LogDamaged, QuorumError) as error:
         if not others:
             raise
@@ -192,9 +192,13 @@ def _replaces(snapshot: OffsetAndEpoch, log: Log) -> bool:
     return snapshot.offset == log.end_offset and len(log.epochs) > 0
 
 
-def _check_epoch(loaded: LoadedLog, election: ElectionState) -> None:
-    if loaded.log.latest_epoch > election.epoch:
-        raise MetadataDamaged(f"it has epoch {loaded.log.latest_epoch}, which this node never saw")
+def _check_epochs(loaded: LoadedLog, election: ElectionState) -> None:
+    """The checksum of a batch does not cover its epoch, by which logs are compared."""
+    epochs = loaded.log.epochs
+    for _, header in loaded.tail:
+        offset, epoch = header.base_offset, header.leader_epoch
+        if epoch > election.epoch or epoch != epochs.epoch_for_offset(offset):
+            raise MetadataDamaged(f"the batch at offset {offset} has a wrong epoch")
 
 
 def _read_bootstrap(loaded: LoadedLog, data: bytes) -> None:
@@ -207,9 +211,6 @@ def _read_tail(loaded: LoadedLog, disk: Disk, end: int) -> None:
     for data, position, header in read_log(disk, loaded.log.segments, end):
         if header.base_offset != end:
             raise MetadataDamaged(f"the metadata log jumps from {end} to {header.base_offset}")
-        # The checksum of a batch covers neither its offset nor its epoch.
-        if header.leader_epoch != loaded.log.epochs.epoch_for_offset(end):
-            raise MetadataDamaged(f"the batch at offset {end} has a wrong epoch")
         batch = data[position : position + header.size]
         if header.is_control:
             loaded.history.feed(batch)
