@@ -25,7 +25,7 @@ def available() -> bool:
     ip = shutil.which("ip", path=PATH)
     if ip is None or not (shutil.which("unshare") and shutil.which("nsenter")):
         return False
-    script = f"{ip} link add b type bridge && {ip} link add v type veth peer name w"
+    script = f"{ip} link add br0 type bridge && {ip} link add veth0 type veth peer name veth1"
     done = subprocess.run([*ISOLATED, "sh", "-c", script], capture_output=True, check=False)
     return done.returncode == 0
 
