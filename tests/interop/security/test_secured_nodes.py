@@ -17,6 +17,7 @@ from barnabas.admin import (
     AclResourceType,
     AdminError,
     NewTopic,
+    OffsetSpec,
     Operation,
     PatternType,
     Permission,
@@ -84,25 +85,25 @@ def write_properties(path, settings):
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
-    """It sends for longer than a session lasts."""
+    """Its second record comes after its session has ended."""
     file = write_properties(tmp_path / "client", login(ours, folder, mechanism))
     allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={(folder / 'token').as_uri()}"
-    words = f"--topic logins --num-records 50 --record-size 10 --throughput 10 --command-config {file} --print-metrics"
-    lines = run(
-        java_command(
-            "org.apache.kafka.tools.ProducerPerformance", *words.split(), options=(allowed,)
-        )
-    ).stdout
-    metrics = {
-        line.split(":")[1]: line.split()[-1]
-        for line in lines.splitlines()
-        if line.startswith("producer-metrics")
-    }
-    assert float(metrics["record-send-total"]) == 50
-    assert float(metrics["successful-reauthentication-total"]) >= 1
-    assert (
-        float(metrics["record-error-total"]) == float(metrics["failed-reauthentication-total"]) == 0
-    )
+    words = f"--topic logins --bootstrap-server {HOST}:{ours.sasl_port} --command-config {file} --sync"
+    command = java_command("org.apache.kafka.tools.ConsoleProducer", *words.split(), options=(allowed,))
+    logged = len(ours.log_text())
+    with sync.Admin(bootstrap_servers=ours.address) as admin, subprocess.Popen(command, stdin=subprocess.PIPE) as java:
+
+        def end():
+            return admin.list_offsets({("logins", 0): OffsetSpec.LATEST})["logins", 0].offset
+
+        for pause in (0, 2.1):
+            before = end()
+            time.sleep(pause)
+            java.stdin.write(b"x\n")
+            java.stdin.flush()
+            until(lambda before=before: end() > before)
+    assert java.returncode == 0
+    assert "closing connection" not in ours.log_text()[logged:]
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
