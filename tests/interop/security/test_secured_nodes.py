@@ -88,10 +88,17 @@ def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
     """Its second record comes after its session has ended."""
     file = write_properties(tmp_path / "client", login(ours, folder, mechanism))
     allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={(folder / 'token').as_uri()}"
-    words = f"--topic logins --bootstrap-server {HOST}:{ours.sasl_port} --command-config {file} --sync"
-    command = java_command("org.apache.kafka.tools.ConsoleProducer", *words.split(), options=(allowed,))
+    words = (
+        f"--topic logins --bootstrap-server {HOST}:{ours.sasl_port} --command-config {file} --sync"
+    )
+    command = java_command(
+        "org.apache.kafka.tools.ConsoleProducer", *words.split(), options=(allowed,)
+    )
     logged = len(ours.log_text())
-    with sync.Admin(bootstrap_servers=ours.address) as admin, subprocess.Popen(command, stdin=subprocess.PIPE) as java:
+    with (
+        sync.Admin(bootstrap_servers=ours.address) as admin,
+        subprocess.Popen(command, stdin=subprocess.PIPE) as java,
+    ):
 
         def end():
             return admin.list_offsets({("logins", 0): OffsetSpec.LATEST})["logins", 0].offset
