@@ -12,6 +12,7 @@ import pytest
 from tests.e2e.node import DEADLINE_S, Node, Shell
 
 README = (Path(__file__).parents[2] / "README.md").read_text()
+PROGRAMS = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 
 
 def commands() -> list[str]:
@@ -38,9 +39,10 @@ def test_the_quick_start(node: Node) -> None:
     by_hand(shell, create)
     by_hand(shell, produce)
     assert by_hand(shell, consume) == b"hello\n"
-    (program,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
-    program = program.replace("localhost:9092", node.address).replace(
-        "timeout_ms=10_000", "timeout_ms=5_000"
+    program = (
+        PROGRAMS[0]
+        .replace("localhost:9092", node.address)
+        .replace("timeout_ms=10_000", "timeout_ms=5_000")
     )
     for expected in (["hello", "hello from Python"], ["hello from Python"]):
         done = subprocess.run(
@@ -50,4 +52,21 @@ def test_the_quick_start(node: Node) -> None:
     (told,) = re.findall(r"`barnabas (groups lag readers)`", README)
     lag = shell.json(*told.split())
     assert lag
+    assert node.stop() == 0
+
+
+def test_the_streams_program(node: Node, tmp_path: Path) -> None:
+    shell = Shell(node.address)
+    shell("topics", "create", "orders")
+    shell("topics", "create", "orders-by-country")
+    shell("produce", "orders", stdin=b'{"country": "NZ"}\n')
+    program = PROGRAMS[1].replace("localhost:9092", node.address)
+    program = program.replace(").run()", f", commit_interval_ms=100, state_dir='{tmp_path}').run()")
+    with subprocess.Popen([sys.executable, "-c", program]) as streams:
+        try:
+            counted = shell("consume", "orders-by-country", "--from", "beginning", "--max", "1")
+        finally:
+            streams.terminate()
+    assert counted == (1).to_bytes(8) + b"\n"
+    assert streams.returncode == 0
     assert node.stop() == 0
