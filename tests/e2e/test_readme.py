@@ -64,7 +64,7 @@ def test_the_streams_program(node: Node, tmp_path: Path) -> None:
     program = program.replace(").run()", f", commit_interval_ms=100, state_dir='{tmp_path}').run()")
     with subprocess.Popen([sys.executable, "-c", program]) as streams:
         try:
-            counted = shell("consume", "orders-by-country", "--from", "beginning", "--max", "1")
+            counted = shell("consume", "orders-by-country", "--from", "0", "-F", "--max", "1")
         finally:
             streams.terminate()
     assert counted == (1).to_bytes(8) + b"\n"
