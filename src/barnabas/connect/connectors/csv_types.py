@@ -1,0 +1,139 @@
+"""Typed CSV columns. Only the columns that `csv.types` names are converted; nothing is guessed."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from barnabas.connect import logical
+from barnabas.connect.config import Config, suggestion
+from barnabas.connect.dates import DatePattern
+from barnabas.connect.errors import DataError
+from barnabas.connect.schema import DECIMAL_NAME, INTEGER_BITS, Schema
+
+_TYPES: Final = {
+    **{name: Schema(name) for name in ("string", "boolean", "float64", *INTEGER_BITS)},
+    "date": Schema.DATE,
+    "timestamp": Schema.TIMESTAMP,
+}
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "t", "yes", "y", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "0"), False),
+}
+_PLAIN: Final = re.compile(r"[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d{1,3})?", re.ASCII)
+_AMBIGUOUS: Final = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
+_GROUPED: Final = re.compile(r"[-+]?[1-9]\d{0,2}([., '’\xa0\u202f])(\d{2,3}\1)*\d{3}", re.ASCII)  # noqa: RUF001
+
+
+def parse_types(items: Sequence[str]) -> dict[str, Schema]:
+    """The schemas in `id:int64,price:decimal(2)`. Raises `ValueError`."""
+    types = {}
+    for item in items:
+        name, _, kind = (part.strip() for part in item.rpartition(":"))
+        if name and (scale := re.fullmatch(r"decimal\((\d{1,2})\)", kind.lower())):
+            types[name] = Schema.decimal(int(scale[1]))
+        elif name and kind.lower() in _TYPES:
+            types[name] = _TYPES[kind.lower()]
+        else:
+            raise ValueError(
+                f"{item!r} is not COLUMN:TYPE with one of {', '.join(_TYPES)}, decimal(PLACES)."
+                + suggestion(kind, [*_TYPES, "decimal(2)"])
+            )
+    return types
+
+
+def time_zone(name: str) -> ZoneInfo:
+    """Raises `ValueError`."""
+    try:
+        return ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        raise ValueError(f"{name!r} is not a time zone such as UTC or Europe/Berlin") from None
+
+
+class CellReader:
+    """Converts the cells of one file. Its functions raise `DataError`."""
+
+    def __init__(self, config: Config, separator: str) -> None:
+        self._config, self._separator = config, separator
+
+    def of(self, schema: Schema) -> Callable[[str], Any]:
+        """The function for cells of this type."""
+        if schema.name == DECIMAL_NAME:
+            scale = logical.scale_of(schema)
+            return lambda text: logical.scaled(logical.unscaled(self._number(text), scale), scale)
+        if schema == Schema.DATE:
+            return self._date_reader()
+        if schema == Schema.TIMESTAMP:
+            return self._timestamp_reader()
+        if schema.type in INTEGER_BITS:
+            return lambda text: self._integer(text, schema.type)
+        return self._float if schema.type == "float64" else _boolean
+
+    def _integer(self, text: str, kind: str) -> int:
+        number, limit = self._number(text), 1 << (INTEGER_BITS[kind] - 1)
+        if not -limit <= number < limit or number != int(number):
+            raise DataError(f"it is not a whole number in the range of {kind}")
+        return int(number)
+
+    def _float(self, text: str) -> float:
+        if math.isinf(number := float(self._number(text))):
+            raise DataError("it is too large for float64")
+        return number
+
+    def _number(self, text: str) -> Decimal:
+        text = text.replace("\u2212", "-")
+        mark = self._config["csv.decimal.separator"] or self._decimal_mark(text)
+        whole, point, fraction = text.partition(mark)
+        if grouped := _GROUPED.fullmatch(whole):
+            whole = whole.replace(grouped[1], "")
+        plain = whole + ("." if point else "") + fraction
+        if "." in whole or not _PLAIN.fullmatch(plain):
+            raise DataError(f"it is not a number with {mark!r} as its decimal separator")
+        return Decimal(plain)
+
+    def _decimal_mark(self, text: str) -> str:
+        """A file that is separated by commas has decimal points; elsewhere 1.234 can be either."""
+        if _AMBIGUOUS.fullmatch(text) and not (self._separator == "," and "." in text):
+            raise DataError("it may have decimals or thousands; set csv.decimal.separator")
+        last = "," if text.rfind(",") > text.rfind(".") else "."
+        return last if text.count(last) < 2 else ",."[last == ","]
+
+    def _date_reader(self) -> Callable[[str], date]:
+        if (pattern := self._config["csv.date.format"]) is not None:
+            parse = DatePattern(pattern).parse
+            return lambda text: parse(text).date()
+
+        def read(text: str) -> date:
+            try:
+                return date.fromisoformat(text)
+            except ValueError:
+                raise DataError("it is not a date like 2024-12-31; set csv.date.format") from None
+
+        return read
+
+    def _timestamp_reader(self) -> Callable[[str], datetime]:
+        pattern, zone = self._config["csv.timestamp.format"], time_zone(self._config["timezone"])
+        parse = datetime.fromisoformat if pattern is None else DatePattern(pattern).parse
+        local = pattern is not None and not re.search("[ZXz]", re.sub("'[^']*'", "", pattern))
+
+        def read(text: str) -> datetime:
+            try:
+                at = parse(text)
+                return (at.replace(tzinfo=zone) if local or not at.tzinfo else at).astimezone(UTC)
+            except (ValueError, OverflowError):
+                raise DataError(
+                    "it is not a time like 2024-12-31T23:59:00Z; set csv.timestamp.format"
+                ) from None
+
+        return read
+
+
+def _boolean(text: str) -> bool:
+    if text.lower() not in _BOOLEANS:
+        raise DataError("it is neither true nor false")
+    return _BOOLEANS[text.lower()]

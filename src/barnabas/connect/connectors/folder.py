@@ -1,0 +1,302 @@
+"""Reads the CSV, JSON Lines and Parquet files that appear in a folder, oldest first.
+
+A file's offset counts its rows and has a digest of its content. So a file that has grown is
+continued, one that was replaced is read again, and one that was only touched is not.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+import stat
+import time
+from collections import deque
+from collections.abc import Generator, Sequence
+from itertools import count
+from pathlib import Path
+from typing import IO, Any, Final
+
+from barnabas.connect.access import AccessDenied
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Polled, Source, SourceOffsets
+from barnabas.connect.connectors.csv_types import parse_types, time_zone
+from barnabas.connect.connectors.folder_formats import BadRow, Chunk, find_column, format_of, read_chunks
+from barnabas.connect.dates import DatePattern
+from barnabas.connect.errors import ConfigError, ConnectError, DataError
+from barnabas.connect.records import Batch, Position, Record
+
+_UNFINISHED: Final = (".tmp", ".part", ".crdownload")
+
+
+def _check_separator(text: str) -> None:
+    if text != "tab" and (len(text) != 1 or text == '"'):
+        raise ValueError(f"{text!r} is neither one character nor the word tab")
+
+
+def _check_encoding(name: str) -> None:
+    try:
+        "".encode(name)
+    except LookupError:
+        raise ValueError(f"{name!r} is not a text encoding; try cp1252 or latin-1") from None
+
+
+def _check_glob(pattern: str) -> None:
+    if pattern.startswith("/") or ".." in Path(pattern).parts or not Path(pattern).parts:
+        raise ValueError("it must be a glob inside the folder, such as *.csv or **/*.csv")
+    if any("**" in part and part != "**" for part in Path(pattern).parts):
+        raise ValueError("** must stand alone between slashes, as in **/*.csv")
+
+
+class FolderSource(Source):
+    """One record per row. The header `file` has the file's path inside the folder."""
+
+    settings = (
+        Setting("folder", "path", doc="The folder to watch.", aliases=("input.path",)),
+        Setting("files", default="*", doc="A glob inside the folder.", check=_check_glob),
+        Setting("topic", doc="The topic; ${file} stands for the file's name without suffixes."),
+        Setting(
+            "format",
+            default="auto",
+            doc="The files' format; auto goes by the suffix.",
+            choices=("auto", "csv", "jsonl", "parquet"),
+        ),
+        Setting("key.field", default=None, doc="The column that becomes the key."),
+        Setting("encoding", default=None, doc="If not UTF-8 or UTF-16.", check=_check_encoding),
+        Setting("csv.separator", default=None, doc="Detected if unset.", check=_check_separator),
+        Setting("csv.columns", "list", (), "The columns of files that have no header."),
+        Setting("csv.skip.rows", "int", None, "Title rows; detected if unset.", minimum=0),
+        Setting("csv.types", "list", (), "COLUMN:TYPE pairs; the rest is text.", check=parse_types),
+        Setting("csv.null.values", "list", (), "Cells that stand for null, such as NA."),
+        Setting("csv.decimal.separator", default=None, doc="Of numbers.", choices=(".", ",")),
+        Setting("csv.date.format", default=None, doc="As dd.MM.yyyy.", check=DatePattern),
+        Setting("csv.timestamp.format", default=None, doc="If not ISO 8601.", check=DatePattern),
+        Setting("timezone", default="UTC", doc="Of timestamps that name none.", check=time_zone),
+        Setting("file.minimum.age.ms", "long", 2000, "Wait until a file is this old.", minimum=0),
+        Setting("scan.interval.ms", "long", 1000, "How often to list the folder.", minimum=0),
+        Setting(
+            "cleanup.policy",
+            default="none",
+            doc="What happens to a file once all its rows are in Kafka.",
+            choices=("none", "move", "delete"),
+        ),
+        Setting("finished.path", "path", None, "Where cleanup.policy=move puts files."),
+    )
+    exactly_once = True
+
+    _reading: Generator[Batch, None, None] | None = None
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """Moving needs a folder to move to."""
+        folder = context.path(config["folder"])
+        if folder.is_file():
+            raise ConfigError("folder", f"is a file; use folder={folder.parent} files={folder.name}")
+        if config["cleanup.policy"] == "move" and config["finished.path"] is None:
+            raise ConfigError("finished.path", "is required with cleanup.policy=move")
+        if config["finished.path"] and folder.is_relative_to(context.path(config["finished.path"])):
+            raise ConfigError("finished.path", "must not be the watched folder or contain it")
+
+    @classmethod
+    def alter_offsets(
+        cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
+    ) -> bool:
+        """Accept `{"file": name}: {"rows": n}`."""
+        del config, context
+        for partition, offset in offsets:
+            if offset is not None and "file" not in (partition or {}):
+                raise ConnectError("a partition must have the key 'file'")
+            if offset is not None and (type(offset.get("rows")) is not int or offset["rows"] < 0):
+                raise ConnectError("an offset must be null or have 'rows' of 0 or more")
+        return True
+
+    def start(self) -> None:
+        """Finish the cleanup that a crash interrupted."""
+        self._folder = self.context.path(self.config["folder"])
+        finished = self.config["finished.path"]
+        self._finished = finished and self.context.path(finished)
+        self._offsets = {p["file"]: o for p, o in self.context.offsets() if o and "file" in p}
+        self._queue: deque[str] = deque()
+        self._warned: set[str] = set()
+        self._scanned_at = float("-inf")
+        if not self._folder.is_dir():
+            self._warn(f"{self._folder} does not exist yet; waiting for it")
+        self.commit(self.context.offsets())
+
+    def poll(self) -> Polled:
+        """The next rows of the current file."""
+        if self._reading is None and not self._queue:
+            self._scan()
+        batches = []
+        while len(batches) < 100 and (self._reading is not None or self._queue):
+            self._reading = self._reading or self._read(self._queue.popleft())
+            batch = next(self._reading, None)
+            if batch is None:
+                self._reading = None
+                continue
+            batches.append(batch)
+            if batch.values:
+                break
+        return batches
+
+    def _scan(self) -> None:
+        if (time.monotonic() - self._scanned_at) * 1000 < self.config["scan.interval.ms"]:
+            return
+        self._scanned_at, found = time.monotonic(), []
+        for path in self._folder.glob(self.config["files"]):
+            name = path.relative_to(self._folder).as_posix()
+            hidden = any(part.startswith((".", "_", "~$")) for part in name.split("/"))
+            moved = self._finished and path.is_relative_to(self._finished)
+            status = None if hidden or moved or name.endswith(_UNFINISHED) else _regular(path)
+            if status is None or _is_read(self._offsets.get(name), status):
+                continue
+            if self.config["format"] == "auto" and format_of(name) is None:
+                self._warn(f"{name} is not read: its suffix names no known format; set format")
+            elif abs(time.time() - status.st_mtime) * 1000 >= self.config["file.minimum.age.ms"]:
+                found.append((status.st_mtime_ns, name))
+        self._queue.extend(name for _, name in sorted(found))
+
+    def _read(self, name: str) -> Generator[Batch, None, None]:
+        stem = re.sub(r"[^A-Za-z0-9_-]", "_", Path(name).name.partition(".")[0])
+        topic = self.config["topic"].replace("${file}", stem)
+        try:
+            file = self.context.path(self._folder / name).open("rb")
+        except FileNotFoundError:
+            return
+        except (OSError, AccessDenied) as error:
+            self._warn(f"{name} is not read: {getattr(error, 'strerror', None) or error}")
+            return
+        with file:
+            offset = self._start_of(name, file)
+            skip, offset["rows"] = offset["rows"], 0
+            kind = self.config["format"]
+            kind = format_of(name) or "" if kind == "auto" else kind
+            chunks = read_chunks(
+                file, offset["size"], kind, self.config, lambda text: self._warn(f"{name}: {text}")
+            )
+            while (chunk := self._next(chunks, name, topic, offset)) is not None:
+                rows = chunk.rows[max(0, skip - offset["rows"]) :]
+                offset["rows"] += len(chunk.rows)
+                self.context.progress = (file.tell(), offset["size"])
+                if rows:
+                    yield self._batch(name, topic, Chunk(chunk.schema, rows), offset)
+        offset |= {"rows": max(skip, offset["rows"]), "done": True}
+        self.context.request_commit()
+        yield self._batch(name, topic, Chunk(None, []), offset)
+
+    def _start_of(self, name: str, file: IO[bytes]) -> dict[str, Any]:
+        """The offset from which to read the file."""
+        status, known = os.fstat(file.fileno()), self._offsets.get(name, {"rows": 0})
+        size = status.st_size
+        digest = known.get("digest") if _is_unchanged(known, status) else _digest(file, size)
+        continued = known.get("digest") in (None, digest) or (
+            known.get("size", size) < size and _digest(file, known["size"]) == known["digest"]
+        )
+        if self.config["cleanup.policy"] != "none" and "done" in known and "failed" not in known:
+            continued = False  # that file was removed, so this is a new delivery under its name
+        if not continued:
+            self.context.log.info("%s was replaced; reading it from the start", name)
+        return {
+            "rows": known["rows"] if continued else 0,
+            "size": size,
+            "modified": str(status.st_mtime_ns),
+            "digest": digest,
+        }
+
+    def _next(self, chunks: Any, name: str, topic: str, offset: dict[str, Any]) -> Chunk | None:
+        """The next chunk; None at the end, or once a file that can't be read is reported."""
+        try:
+            chunk: Chunk | None = next(chunks, None)
+            if chunk and chunk.schema and self.config["key.field"]:
+                find_column(self.config["key.field"], list(chunk.schema.by_name), "key.field")
+        except DataError as error:
+            rest = f" after row {offset['rows']}" if offset["rows"] else ""
+            record = Record(topic, None, headers=[("file", name)])
+            self.context.report(record, DataError(f"{name} can't be read{rest}: {error}"))
+            offset["failed"] = True
+            return None
+        return chunk
+
+    def _batch(self, name: str, topic: str, chunk: Chunk, offset: Position) -> Batch:
+        field, schema, headers = self.config["key.field"], chunk.schema, [("file", name)]
+        if field and schema:
+            field = find_column(field, list(schema.by_name), "key.field")
+        values = []
+        for row in chunk.rows:
+            if type(row) is BadRow:
+                content, reason = row
+            elif field and not (isinstance(row, dict) and field in row):
+                content, reason = row, f"a row has no field {field!r} (key.field)"
+            else:
+                values.append(row)
+                continue
+            error = DataError(f"{name}: {reason}")
+            self.context.report(Record(topic, content, headers=headers), error)
+        self._offsets[name] = dict(offset)
+        return Batch(
+            topic,
+            values,
+            keys=[value[field] for value in values] if field else None,
+            value_schema=schema,
+            key_schema=schema.by_name[field] if field and schema else None,
+            headers=[headers] * len(values),
+            source_partition={"file": name},
+            source_offset=self._offsets[name],
+        )
+
+    def commit(self, offsets: SourceOffsets) -> None:
+        """Move or delete the files whose rows are all in Kafka."""
+        for partition, offset in offsets if self.config["cleanup.policy"] != "none" else ():
+            name = partition.get("file", "")
+            path = self._folder / name
+            status = _regular(path)
+            inside = self._folder in (path.parent.resolve() / path.name).parents
+            if offset and status and inside and _is_read(offset, status) and "failed" not in offset:
+                try:
+                    self._remove(name, path)
+                except OSError as error:
+                    raise ConnectError(f"{path} can't be cleaned up: {error.strerror}") from None
+
+    def _remove(self, name: str, path: Path) -> None:
+        if self.config["cleanup.policy"] == "delete":
+            path.unlink()
+            return
+        names = (f"{name}.{number}" if number else name for number in count())
+        target = next(self._finished / n for n in names if not (self._finished / n).exists())
+        target = self.context.path(target)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(path, target)
+
+    def _warn(self, message: str) -> None:
+        if message not in self._warned:
+            self._warned.add(message)
+            self.context.log.warning("%s", message)
+
+    def stop(self) -> None:
+        """Close the current file."""
+        if self._reading is not None:
+            self._reading.close()
+
+
+def _regular(path: Path) -> os.stat_result | None:
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status if stat.S_ISREG(status.st_mode) else None
+
+
+def _is_unchanged(offset: Position, status: os.stat_result) -> bool:
+    return (offset.get("size"), offset.get("modified")) == (status.st_size, str(status.st_mtime_ns))
+
+
+def _is_read(offset: Position | None, status: os.stat_result) -> bool:
+    return offset is not None and "done" in offset and _is_unchanged(offset, status)
+
+
+def _digest(file: IO[bytes], size: int) -> str:
+    digest = hashlib.sha256()
+    for at in range(0, size, 1 << 20):
+        digest.update(os.pread(file.fileno(), min(1 << 20, size - at), at))
+    return digest.hexdigest()[:32]

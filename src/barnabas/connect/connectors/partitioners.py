@@ -1,0 +1,152 @@
+"""Which folder of an object store a record goes to, with the names of the S3 sink's partitioners."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import time
+from collections.abc import Callable
+from datetime import datetime
+from functools import lru_cache
+from typing import Any, Final
+from urllib.parse import quote
+
+from barnabas.connect import logical
+from barnabas.connect.config import Config, Setting, suggestion
+from barnabas.connect.connectors.csv_types import time_zone
+from barnabas.connect.dates import DatePattern
+from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.records import Record
+
+_HOUR_MS: Final = 3_600_000
+_DAILY: Final = "'year'=YYYY/'month'=MM/'day'=dd"
+_KINDS: Final = ("Default", "Field", "TimeBased", "Daily", "Hourly")
+_NULL: Final = "__HIVE_DEFAULT_PARTITION__"
+_MAX_NAME: Final = 200
+
+
+def class_choice(text: str, suffix: str, choices: tuple[str, ...]) -> str:
+    """The choice that a Java class name or its short form stands for. Raises `ValueError`."""
+    short = text.rpartition(".")[2].removesuffix(suffix)
+    for choice in choices:
+        if choice.lower() == short.lower():
+            return choice
+    names = ", ".join(choice + suffix for choice in choices)
+    raise ValueError(f"{text!r} is not one of {names}.{suggestion(short, choices)}")
+
+
+def _kind(text: str) -> str:
+    return class_choice(text, "Partitioner", _KINDS)
+
+
+def _pattern(text: str) -> DatePattern:
+    """The S3 sink's patterns are Joda's, where YYYY is the calendar year."""
+    return DatePattern(re.sub("'[^']*'|Y", lambda m: "y" if m[0] == "Y" else m[0], text))
+
+
+def check_folders(text: str) -> None:
+    """Raises `ValueError` for a path that could leave the store."""
+    if ".." in text.replace("'", "").split("/"):
+        raise ValueError("must not contain '..'")
+
+
+def _check_path_format(text: str) -> None:
+    check_folders(text)
+    _pattern(text)
+
+
+SETTINGS: Final = (
+    Setting("partitioner.class", default="Default", doc=", ".join(_KINDS) + ".", check=_kind),
+    Setting("partition.field.name", "list", (), "The fields of the Field partitioner."),
+    Setting("partition.duration.ms", "long", _HOUR_MS, "Of the TimeBased partitioner.", minimum=1),
+    Setting(
+        "path.format",
+        default=_DAILY + "/'hour'=HH",
+        doc="The folders of the TimeBased partitioner, as a date pattern.",
+        check=_check_path_format,
+    ),
+    Setting("timezone", default="UTC", doc="Of the folders' times.", check=time_zone),
+    Setting(
+        "timestamp.extractor",
+        default="Wallclock",
+        doc="Where a record's time comes from.",
+        choices=("Wallclock", "Record", "RecordField"),
+    ),
+    Setting("timestamp.field", default="timestamp", doc="For the extractor RecordField."),
+)
+
+
+def segment(text: str) -> str:
+    """Any text as one name in a path."""
+    name = quote(text, safe="", errors="surrogatepass")
+    if len(name) > _MAX_NAME:
+        name = f"{name[: _MAX_NAME - 20]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+    return name if name.strip(".") else name.replace(".", "%2E") or "%00"
+
+
+def _field(record: Record, name: str) -> Any:
+    value = record.value
+    for part in [name] if isinstance(value, dict) and name in value else name.split("."):
+        if not isinstance(value, dict) or part not in value:
+            raise DataError(f"the value has no field {name!r}")
+        value = value[part]
+    return value
+
+
+def record_time(config: Config, record: Record) -> int:
+    """Milliseconds since the epoch, by `timestamp.extractor`. Raises `DataError`."""
+    if config["timestamp.extractor"] == "Wallclock":
+        return int(time.time() * 1000)
+    if config["timestamp.extractor"] == "Record":
+        if record.timestamp is None or record.timestamp < 0:
+            raise DataError("the record has no timestamp")
+        return record.timestamp
+    value = _field(record, name := config["timestamp.field"])
+    if type(value) is int:
+        return value
+    try:
+        at = value if isinstance(value, datetime) else datetime.fromisoformat(str(value))
+    except ValueError:
+        raise DataError(f"{name!r} is neither a timestamp, milliseconds nor ISO 8601") from None
+    local = not at.tzinfo and not isinstance(value, datetime)
+    return logical.to_epoch_ms(at.replace(tzinfo=time_zone(config["timezone"])) if local else at)
+
+
+def partitioner(config: Config) -> Callable[[Record], str]:
+    """A function from a record to its folders. That function raises `DataError`."""
+    kind, fields = _kind(config["partitioner.class"]), config["partition.field.name"]
+    if kind == "Default":
+        return lambda record: f"partition={record.partition}"
+    if kind != "Field":
+        return _by_time(config, kind)
+    if not fields:
+        raise ConfigError("partition.field.name", "is required with the Field partitioner")
+
+    def folder(name: str, value: Any) -> str:
+        if isinstance(value, dict | list):
+            raise DataError(f"the partition field {name!r} is not a simple value")
+        text = _NULL if value is None or value == "" else segment(logical.text_of(value))
+        return f"{segment(name)}={text}"
+
+    return lambda record: "/".join(folder(name, _field(record, name)) for name in fields)
+
+
+def _by_time(config: Config, kind: str) -> Callable[[Record], str]:
+    text, duration = {
+        "Daily": (_DAILY, 24 * _HOUR_MS),
+        "Hourly": (_DAILY + "/'hour'=HH", _HOUR_MS),
+        "TimeBased": (config["path.format"], config["partition.duration.ms"]),
+    }[kind]
+    pattern, zone = _pattern(text), time_zone(config["timezone"])
+    step = 1000 if duration % 1000 == 0 else 1
+
+    @lru_cache(1024)
+    def folders(ms: int) -> str:
+        try:
+            local = logical.from_epoch_ms(ms).astimezone(zone).replace(tzinfo=None)
+        except OverflowError:
+            raise DataError("the timestamp is outside the years 1 to 9999") from None
+        start = logical.from_epoch_ms(logical.to_epoch_ms(local) // duration * duration)
+        return pattern.format(start.replace(tzinfo=zone)).strip("/")
+
+    return lambda record: folders(record_time(config, record) // step * step)

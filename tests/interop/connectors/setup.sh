@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Brings what the connectors are tested against into .cache/connectors: SeaweedFS (S3), rsyslog,
+# the libraries of the heavy extras, a Singer tap and target, and an Airbyte source.
+set -euo pipefail
+
+home=$PWD/.cache/connectors
+python=$PWD/.venv/bin/python
+pip=(-m pip --disable-pip-version-check --quiet install --no-compile)
+mkdir -p "$home"
+
+have() { command -v "$1" >/dev/null 2>&1; }
+made() { [ "$(cat "$home/$1/.made" 2>/dev/null)" = "${*:2}" ]; }
+mark() { echo "${*:2}" >"$home/$1/.made"; }
+
+# Folders of packages, not virtual environments: they need no pip of their own.
+install_packages() {
+  ! made "$@" || return 0
+  echo "Installing ${*:2}"
+  rm -rf "${home:?}/$1"
+  "$python" "${pip[@]}" --no-warn-conflicts --target "$home/$1" "${@:2}"
+  mark "$@"
+}
+
+install_seaweedfs() {
+  { have micromamba && ! made seaweedfs 4.18; } || return 0
+  echo "Installing SeaweedFS"
+  rm -rf "$home/seaweedfs"
+  micromamba create -q -y -p "$home/seaweedfs" -c conda-forge seaweedfs=4.18 </dev/null >/dev/null
+  mark seaweedfs 4.18
+}
+
+# Unpacked, not installed: installing it would start a system service.
+unpack_rsyslog() {
+  { have apt-get && ! made rsyslog unpacked; } || return 0
+  echo "Unpacking rsyslog"
+  rm -rf "$home/rsyslog"
+  mkdir -p "$home/rsyslog"
+  (
+    cd "$home/rsyslog"
+    fetch() { apt-get download -qq rsyslog libestr0 libfastjson4 liblognorm5 2>/dev/null; }
+    fetch || { apt-get update -qq </dev/null && fetch; }
+    for package in *.deb; do dpkg-deb -x "$package" . && rm "$package"; done
+  )
+  mark rsyslog unpacked
+}
+
+install_packages libraries s3fs 'pyiceberg[sql-sqlite]==0.12.0' dlt==1.31.0
+install_seaweedfs
+unpack_rsyslog
+install_packages tap tap-jsonl==0.3.1
+install_packages target meltanolabs-target-csv==0.3.0
+if "$python" -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
+  install_packages airbyte airbyte-source-faker==7.2.1
+fi
