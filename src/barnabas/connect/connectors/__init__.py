@@ -15,4 +15,30 @@ BUILT_IN = (
         "barnabas.connect.connectors.file",
         "FileSink",
     ),
+    Plugin(
+        "source",
+        "barnabas.connect.LogTailSourceConnector",
+        "barnabas.connect.connectors.tail",
+        "LogTailSource",
+    ),
+    Plugin(
+        "source",
+        "barnabas.connect.FolderSourceConnector",
+        "barnabas.connect.connectors.folder",
+        "FolderSource",
+    ),
+    Plugin(
+        "source",
+        "barnabas.connect.SyslogSourceConnector",
+        "barnabas.connect.connectors.syslog",
+        "SyslogSource",
+        ("io.confluent.connect.syslog.SyslogSourceConnector",),
+    ),
+    Plugin(
+        "sink",
+        "barnabas.connect.ObjectStoreSinkConnector",
+        "barnabas.connect.connectors.object_store",
+        "ObjectStoreSink",
+        ("io.confluent.connect.s3.S3SinkConnector", "S3SinkConnector", "S3Sink"),
+    ),
 )
