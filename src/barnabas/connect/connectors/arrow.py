@@ -19,7 +19,12 @@ ROWS_PER_READ: Final = 2000
 _ERRORS: Final = (pa.ArrowException, OverflowError, TypeError, ValueError)
 _PRIMITIVES: Final = {
     **{name: getattr(pa, name)() for name in ("int8", "int16", "int32", "int64", "string")},
-    **{"float32": pa.float32(), "float64": pa.float64(), "boolean": pa.bool_(), "bytes": pa.binary()},
+
+        "float32": pa.float32(),
+        "float64": pa.float64(),
+        "boolean": pa.bool_(),
+        "bytes": pa.binary()
+    ,
 }
 _LOGICAL: Final = {
     DATE_NAME: pa.date32(),
@@ -69,7 +74,9 @@ def to_table(
     """
     schema, existing = records[0].value_schema, existing or {}
     is_row = schema is None or schema.type == "struct"
-    rows = [r.value if is_row and isinstance(r.value, dict) else {"value": r.value} for r in records]
+    rows = [
+        r.value if is_row and isinstance(r.value, dict) else {"value": r.value} for r in records
+    ]
     kinds: Mapping[str, Schema | None]
     if schema is None:
         kinds = dict.fromkeys(name for row in rows for name in row)
@@ -130,7 +137,9 @@ def _converter(source: Any, target: Any, typed: bool) -> Callable[[list[Any]], A
         if source == target or array.null_count == len(array):
             return array if source == target else pa.nulls(len(array), target)
         if _family(source) != _family(target) and not _is_text(target):
-            if not _is_text(source) or not (_family(target) == "time" or pa.types.is_decimal(target)):
+            if not _is_text(source) or not (
+                _family(target) == "time" or pa.types.is_decimal(target)
+            ):
                 raise TypeError
         elif pa.types.is_decimal(target):
             array = array.cast(pa.string())  # a direct cast from float would round

@@ -22,7 +22,13 @@ from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled, Source, SourceOffsets
 from barnabas.connect.connectors.csv_types import parse_types, time_zone
-from barnabas.connect.connectors.folder_formats import BadRow, Chunk, find_column, format_of, read_chunks
+from barnabas.connect.connectors.folder_formats import (
+    BadRow,
+    Chunk,
+    find_column,
+    format_of,
+    read_chunks,
+)
 from barnabas.connect.dates import DatePattern
 from barnabas.connect.errors import ConfigError, ConnectError, DataError
 from barnabas.connect.records import Batch, Position, Record
@@ -92,7 +98,9 @@ class FolderSource(Source):
         """Moving needs a folder to move to."""
         folder = context.path(config["folder"])
         if folder.is_file():
-            raise ConfigError("folder", f"is a file; use folder={folder.parent} files={folder.name}")
+            raise ConfigError(
+                "folder", f"is a file; use folder={folder.parent} files={folder.name}"
+            )
         if config["cleanup.policy"] == "move" and config["finished.path"] is None:
             raise ConfigError("finished.path", "is required with cleanup.policy=move")
         if config["finished.path"] and folder.is_relative_to(context.path(config["finished.path"])):

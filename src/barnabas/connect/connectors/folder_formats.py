@@ -139,7 +139,9 @@ class _CsvFile:
         if skipped is None:
             skipped = 0 if given else title_rows(rows)
             if skipped:
-                self._warn(f"the header is in line {rows[skipped].line}; the rows above are skipped")
+                self._warn(
+                    f"the header is in line {rows[skipped].line}; the rows above are skipped"
+                )
         if skipped >= len(rows):
             raise TextError(f"there is no row after the {skipped} that csv.skip.rows skips")
         first = rows[skipped]

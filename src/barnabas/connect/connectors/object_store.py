@@ -174,7 +174,11 @@ class ObjectStoreSink(Sink):
                 buffer = _Buffer(offset, schema=record.value_schema, first_time=at)
                 self._buffers[name] = buffer
             buffer.folders.setdefault(folder, []).append(record)
-            buffer.next, buffer.count, buffer.size = offset + 1, buffer.count + 1, buffer.size + size
+            buffer.next, buffer.count, buffer.size = (
+                offset + 1,
+                buffer.count + 1,
+                buffer.size + size,
+            )
             if buffer.count == limit:
                 self._write(name)
         while sum(each.size for each in self._buffers.values()) > config["buffer.memory"]:
@@ -273,7 +277,9 @@ def _recover(store: Store, key: str) -> bytes | None:
         manifest = {"next": 0} if data is None else json.loads(data)
         offset, objects = int(manifest["next"]), manifest.get("objects")
     except (ValueError, KeyError, TypeError):
-        raise ConnectError(f"{key} is damaged; delete it to go on from the group's offset") from None
+        raise ConnectError(
+            f"{key} is damaged; delete it to go on from the group's offset"
+        ) from None
     if objects is None:
         return data
     if not all(map(store.exists, objects)):

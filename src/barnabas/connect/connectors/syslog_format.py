@@ -35,7 +35,20 @@ SCHEMA: Final = Schema.struct(
     },
     name="barnabas.connect.Syslog",
 )
-_MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_MONTHS: Final = (
+    "Jan",
+    "Feb",
+    "Mar",
+    "Apr",
+    "May",
+    "Jun",
+    "Jul",
+    "Aug",
+    "Sep",
+    "Oct",
+    "Nov",
+    "Dec",
+)
 _PRIORITY: Final = re.compile(r"<(\d{1,3})>", re.ASCII)
 _HEADER_5424: Final = re.compile(r"1 (\S+) (\S+) (\S+) (\S+) (\S+) ")
 _NAME: Final = r'[^ =\]"]++'

@@ -266,7 +266,9 @@ class LogTailSource(Source):
     def _find_rotated(self, identity: tuple[int, int], offset: Position) -> bool:
         """Follow the renamed or copied file that `offset` was taken from, if it is in its folder."""
         path = Path(offset.get("path", ""))
-        for name in glob.iglob(glob.escape(str(path.parent / path.stem)) + "*") if path.name else ():
+        for name in (
+            glob.iglob(glob.escape(str(path.parent / path.stem)) + "*") if path.name else ()
+        ):
             status = _regular(name)
             if status is None or name.endswith(_COMPRESSED):
                 continue
