@@ -19,12 +19,10 @@ ROWS_PER_READ: Final = 2000
 _ERRORS: Final = (pa.ArrowException, OverflowError, TypeError, ValueError)
 _PRIMITIVES: Final = {
     **{name: getattr(pa, name)() for name in ("int8", "int16", "int32", "int64", "string")},
-
-        "float32": pa.float32(),
-        "float64": pa.float64(),
-        "boolean": pa.bool_(),
-        "bytes": pa.binary()
-    ,
+    "float32": pa.float32(),
+    "float64": pa.float64(),
+    "boolean": pa.bool_(),
+    "bytes": pa.binary(),
 }
 _LOGICAL: Final = {
     DATE_NAME: pa.date32(),
