@@ -27,8 +27,8 @@ from tests.e2e.replicated import (
 )
 
 NO_RETRIES = {"enable_idempotence": False, "retries": 0}
-PATIENT = {"broker.session.timeout.ms": 120_000}
-"""Nobody is fenced for silence, however busy the machine is."""
+PATIENT = {"broker.session.timeout.ms": 30_000}
+"""So that a busy machine gets nobody fenced for silence."""
 
 
 @pytest.fixture(autouse=True)
