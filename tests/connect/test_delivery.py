@@ -234,7 +234,7 @@ def test_tasks_share_partitions_and_dropped_records_are_committed(standalone, ad
     for partition in range(4):
         produce(address, name, [b"%d" % number for number in range(50)], partition=partition)
     with standalone({"consumer.heartbeat.interval.ms": "100"}, [only_even]) as worker:
-        config = {"connector.class": "Collector", "topics": name, "tasks.max": "2"}
+        config = {"connector.class": "Collector", "topics.regex": f"{name}|x", "tasks.max": "2"}
         steps = {"transforms": "t", "transforms.t.type": "only_even", "transforms.t.prefix": "#"}
         worker.create(name, config | steps)
         eventually(lambda: sink_offset(worker, name) == 200)

@@ -122,7 +122,7 @@ async def _work(
             _log.info("The worker is ready.%s", rest)
             await until_failure(worker, _watch(worker, totals, options))
     finally:
-        for name in dict.fromkeys(name for name, _ in totals if not config.distributed):
+        for name in sorted({name for name, _ in totals if not config.distributed}):
             mine = [counters for key, counters in totals.items() if key[0] == name]
             bad = sum(each.bad for each in mine)
             records = counted(sum(each.records for each in mine), "record")

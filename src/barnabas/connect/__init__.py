@@ -3,7 +3,13 @@
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Sink, SinkContext, Source, SourceContext
 from barnabas.connect.converters.base import Converter
-from barnabas.connect.errors import ConfigError, ConnectError, DataError, RetriableError
+from barnabas.connect.errors import (
+    ConfigError,
+    ConnectError,
+    DataError,
+    RetriableError,
+    Unavailable,
+)
 from barnabas.connect.records import Batch, Record, TopicPartition
 from barnabas.connect.schema import Field, Schema
 from barnabas.connect.transforms.base import Predicate, Transform, predicate, transform
@@ -28,6 +34,7 @@ __all__ = [
     "SourceContext",
     "TopicPartition",
     "Transform",
+    "Unavailable",
     "predicate",
     "transform",
 ]

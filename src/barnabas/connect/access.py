@@ -34,7 +34,7 @@ class Access:
             raise AccessDenied("a path can't contain a NUL character")
         real = real_path(path)
         if any(real.is_relative_to(each) for each in self.protected):
-            raise AccessDenied(f"{path} is part of the worker's own code or configuration")
+            raise AccessDenied(f"{path} is part of the worker's own code, configuration or secrets")
         if self.folders is not None and not any(map(real.is_relative_to, self.folders)):
             raise AccessDenied(
                 f"{path} is outside the allowed folders; "

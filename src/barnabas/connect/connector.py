@@ -108,6 +108,8 @@ class SinkContext(Context):
 
     assignment: set[TopicPartition] = field(default_factory=set)
     seeks: dict[TopicPartition, int] = field(default_factory=dict)
+    flush_reports: Callable[[], None] = lambda: None
+    """Wait until the dead letters so far are written. Call it before storing offsets with data."""
 
     def seek(self, offsets: Offsets) -> None:
         """Go on from these offsets after the current call."""

@@ -15,6 +15,10 @@ class RetriableError(ConnectError):
     """The same call may succeed later. The worker repeats `poll` or `put` with back-off."""
 
 
+class Unavailable(ConnectError, ConnectionError):
+    """The other system is down. The task restarts with back-off from its committed offsets."""
+
+
 class DataError(ConnectError):
     """One record is bad. `errors.tolerance` decides what happens to it."""
 

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
+
+
+def topic_name(text: str) -> str:
+    """`text` with '_' for each character that a topic's name can't have."""
+    return re.sub(r"[^A-Za-z0-9._-]", "_", text)
 
 
 def compile_pattern(text: str) -> Any:

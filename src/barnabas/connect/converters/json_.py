@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from decimal import Decimal
+from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
 from barnabas.connect.config import Config, Setting
@@ -99,6 +101,8 @@ class JsonConverter(Converter):
             if schema is None:
                 return [None if v is None else head + dumps(v).encode() + tail for v in values]
             convert = self._writer(schema)
+            if schema.type == "string" and None not in values:
+                return [head + encode_basestring(convert(v)).encode() + tail for v in values]
             return [head + dumps(convert(value)).encode() + tail for value in values]
         except UnicodeEncodeError:
             raise DataError("the text has a lone surrogate, which UTF-8 can't hold") from None
@@ -131,6 +135,30 @@ class JsonConverter(Converter):
                 if text[end:] == "}":
                     return known.schema, known.convert(payload)
         return self._decode_any(data)
+
+    def decode_many(
+        self, topic: str, column: Sequence[bytes | None]
+    ) -> tuple[list[Schema | None], list[Any]]:
+        """See `Converter`. A column usually has one schema, and then takes no call per record."""
+        first = column[0] if self._enveloped and self._fixed is None else None
+        known = first and self._envelope(first)
+        if known:
+            prefix, start, scan, convert = (
+                known.prefix,
+                len(known.prefix),
+                known.scan,
+                known.convert,
+            )
+            texts = [data[start:].decode() for data in column if data and data.startswith(prefix)]
+            values = []
+            with suppress(ValueError, StopIteration):
+                for text in texts:
+                    payload, end = scan(text, 0)
+                    if text[end:] == "}":
+                        values.append(convert(payload))
+            if len(values) == len(column):
+                return [known.schema] * len(values), values
+        return super().decode_many(topic, column)
 
     def _envelope(self, data: bytes) -> _Envelope | None:
         """The fast way for records laid out as this converter writes them."""

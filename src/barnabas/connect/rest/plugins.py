@@ -10,6 +10,7 @@ from barnabas import __version__
 from barnabas.connect.config import REQUIRED, Setting, as_text
 from barnabas.connect.plugins import CONNECTORS, Plugins, UnknownPlugin, version_of
 from barnabas.connect.rest.client import RestError
+from barnabas.connect.runtime.connector_config import BY_KIND, COMMON
 from barnabas.connect.runtime.secrets import HIDDEN
 from barnabas.connect.runtime.worker import Worker
 
@@ -57,14 +58,17 @@ def definitions(settings: Iterable[Setting]) -> list[dict[str, Any]]:
 
 
 def plugin_settings(plugins: Plugins, name: str, version: str | None) -> list[dict[str, Any]]:
-    """A plugin's own settings. May block."""
+    """A plugin's settings; for a connector also those that all have. May block."""
     try:
-        found = plugins.find(name).load()
+        plugin = plugins.find(name)
     except UnknownPlugin as error:
         raise RestError(404, f"Unknown plugin {name}: {error}") from None
+    found = plugin.load()
     if version not in (None, "latest", version_of(found)):
         raise RestError(404, f"{name} is installed in version {version_of(found)} only")
-    return definitions(found.settings)
+    shared = (*COMMON, *BY_KIND[plugin.kind]) if plugin.kind in CONNECTORS else ()
+    own = {each.name for each in found.settings}
+    return definitions([*found.settings, *(each for each in shared if each.name not in own)])
 
 
 def validation(worker: Worker, name: str, raw: Mapping[str, str]) -> dict[str, Any]:

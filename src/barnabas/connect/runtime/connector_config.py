@@ -54,7 +54,13 @@ COMMON: Final = (
         Setting("tasks.max", "int", 1, "The most tasks to run.", minimum=1, maximum=10_000),
         Setting("tasks.max.enforce", "boolean", True, "Fail a connector that wants more tasks."),
         *(Setting(f"{p}.converter", "class", None, f"The converter for {p}s.") for p in PARTS),
-        Setting("config.action.reload", "string", "restart", choices=("none", "restart")),
+        Setting(
+            "config.action.reload",
+            "string",
+            "restart",
+            "No effect: secrets do not expire.",
+            choices=("none", "restart"),
+        ),
     ),
     Setting("transforms", "list", (), "Aliases of the transforms, in order.", group="Transforms"),
     Setting("predicates", "list", (), "Aliases of the predicates.", group="Predicates"),
@@ -68,7 +74,12 @@ COMMON: Final = (
         Setting("errors.log.enable", "boolean", False, "Log every bad record, not only a sample."),
         Setting("errors.log.include.messages", "boolean", False, "Log the content of bad records."),
         Setting(DEAD_LETTER_TOPIC, "string", "", "Where bad records go.", check=_check_topics),
-        Setting("errors.deadletterqueue.topic.replication.factor", "short", None, "Up to 3."),
+        Setting(
+            "errors.deadletterqueue.topic.replication.factor",
+            "short",
+            None,
+            "By default the number of brokers, up to 3.",
+        ),
         Setting(
             "errors.deadletterqueue.context.headers.enable", "boolean", True, "Add the reason."
         ),
@@ -89,13 +100,36 @@ BY_KIND: Final = {
         ),
         *_grouped(
             "Exactly Once Support",
-            Setting("exactly.once.support", default="requested", choices=("requested", "required")),
             Setting(
-                "transaction.boundary", default="poll", choices=("poll", "interval", "connector")
+                "exactly.once.support",
+                "string",
+                "requested",
+                "required refuses to run without it.",
+                choices=("requested", "required"),
             ),
-            Setting("transaction.boundary.interval.ms", "long", None, minimum=0),
+            Setting(
+                "transaction.boundary",
+                "string",
+                "poll",
+                "When a transaction ends.",
+                choices=("poll", "interval", "connector"),
+            ),
+            Setting(
+                "transaction.boundary.interval.ms",
+                "long",
+                None,
+                "For the boundary interval.",
+                minimum=0,
+            ),
         ),
-        Setting("offsets.storage.topic", default=None, check=_check_topics, group="offsets.topic"),
+        Setting(
+            "offsets.storage.topic",
+            "string",
+            None,
+            "A topic for this connector's offsets.",
+            check=_check_topics,
+            group="offsets.topic",
+        ),
     ),
 }
 _ACCEPTED: Final = (

@@ -19,7 +19,9 @@ from barnabas.serialization.text import TextError, decode_text
 HIDDEN: Final = "[hidden]"
 MAX_FILE_BYTES: Final = 1 << 20
 _PLACEHOLDER: Final = re.compile(r"\$\{([^}:$]*):(?:([^}:$]*):)?([^}$]*)\}")
-_SENSITIVE: Final = re.compile(r"password|secret|jaas\.config|user\.info|token$|\.key$")
+_SENSITIVE: Final = re.compile(
+    r"(password|secret|secret\.access\.key|jaas\.config|user\.info|token)$"
+)
 _URL_PASSWORD: Final = re.compile(r"(://[^/:@\s]{0,200}:)[^@/\s]{1,500}@|(password=)[^&;\s]+")
 _PROVIDERS: Final = ("FileConfigProvider", "DirectoryConfigProvider", "EnvVarConfigProvider")
 Provider = Callable[[str, str], str]

@@ -77,6 +77,7 @@ class SinkTask:
         runner.counters.context = self._context
         self._context.report = self._report
         self._bad = BadRecords(spec, self._context, runner.counters.count_bad)
+        self._context.flush_reports = self._bad.flush
         self._pipeline = Pipeline(spec.converters, spec.steps, self._bad.recover)
         self._call = Caller()
         self._rebalances = _Rebalances()
@@ -160,10 +161,17 @@ class SinkTask:
             if now - self._ticked_ms >= TICK_MS and not paused:
                 self._ticked_ms = now
                 self._call(self._sink.tick)
+                self._show_progress()
             self._seek()
             interval = self._spec.worker["offset.flush.interval.ms"]
             if self._context.commit_requested or now - self._committed_ms >= interval:
                 self._commit(self._context.assignment)
+
+    def _show_progress(self) -> None:
+        with suppress(ValueError):  # a partition has just been revoked
+            lag = sum(self._consumer.lag(name) or 0 for name in self._context.assignment)
+            done = self._runner.counters.records
+            self._context.progress = done, done + lag
 
     def _pause(self, paused: bool, partitions: Iterable[TopicPartition]) -> None:
         for name in partitions:

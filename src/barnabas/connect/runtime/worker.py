@@ -33,6 +33,8 @@ from barnabas.host.clock import wall_ms
 from barnabas.wire.errors import KafkaError
 
 HOUSEKEEPING_SECONDS: Final = 30
+_PATIENT: Final = {"delivery.timeout.ms": str(2**31 - 1)}
+"""A status or offset must not be lost to a long outage of the broker."""
 _log = logging.getLogger("barnabas.connect")
 
 
@@ -52,7 +54,7 @@ class Worker:
         self.failed = asyncio.Event()
         self.failure: Exception | None = None
         self.admin = Admin(config.common_client())
-        self._producer: Producer[Any, Any] = Producer(config.common_client())
+        self._producer: Producer[Any, Any] = Producer(config.common_client() | _PATIENT)
         self._leader_producer: Producer[Any, Any] | None = None
         self.leading = asyncio.Lock()
         """Held while the leader decides on a change and writes it."""

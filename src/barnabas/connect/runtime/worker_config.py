@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import logging
 import shlex
+import site
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -226,7 +227,13 @@ class WorkerConfig:
                 raise ConfigError(f"commands.{name}", str(error)) from None
         allowed = self["connector.allowed.paths"]
         folders = [real_path(each) for each in allowed or ()]
-        own = [self["rest.auth.file"], self["listeners.https.ssl.keystore.location"], *files]
+        own = [self["rest.auth.file"], *files]
+        own += [self["offset.storage.file.filename"], "/proc", *site.getsitepackages()]
+        for key, text in self.raw.items():
+            if key.startswith("config.providers.") and key.endswith(".allowed.paths"):
+                own += map(str.strip, text.split(","))
+            elif key.endswith(("keystore.location", "key.location")):
+                own.append(text.strip())
         protected = [real_path(each) for each in own if each]
         protected += [real_path(Path(__file__).parents[2]), *self.plugin_paths]
         return Access(folders if self.exposed or allowed else None, protected, commands)

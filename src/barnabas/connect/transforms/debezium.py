@@ -83,13 +83,15 @@ class ExtractNewRecordState(PartTransform):
         row = schema.by_name["after"]
         added = [(each.name, each.schema(schema)) for each in self._fields]
         if self._deletes == "rewrite":
-            added.append((DELETED, Schema.STRING.as_optional()))
-        return row.with_fields([*row.fields, *added]) if added else row
+            added.insert(0, (DELETED, Schema.STRING.as_optional()))
+        return row.with_fields([*row.fields, *added])
 
     def __call__(self, record: Record) -> Record | None:
         """See `Transform`."""
         event, schema = record.value, record.value_schema
         if event is None:
+            marks = ((each.name, "d") for each in self._headers if each.field == "op")
+            record.headers = [*record.headers, *marks]
             return record if self._keep_tombstones else None
         if not isinstance(event, dict) or not {"op", "source"} <= event.keys():
             return record

@@ -1,0 +1,1 @@
+"""Change capture from PostgreSQL's log, with Debezium's settings and events."""

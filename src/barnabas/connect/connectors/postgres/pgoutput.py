@@ -1,0 +1,112 @@
+"""Decodes the messages of PostgreSQL's logical replication protocol, version 1. Pure."""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, Final, NamedTuple, TypeAlias
+
+UNCHANGED: Final[Any] = object()
+"""A large value that the update did not touch, and that the message leaves out."""
+_EPOCH_2000_US: Final = 946_684_800_000_000
+_LENGTH: Final = struct.Struct(">i").unpack_from
+Cells: TypeAlias = list[Any]
+
+
+class Column(NamedTuple):
+    """`identifies`: it is part of the replica identity."""
+
+    name: str
+    oid: int
+    modifier: int
+    identifies: bool
+
+
+class Relation(NamedTuple):
+    """Comes before a table's first change, and again after its columns have changed."""
+
+    oid: int
+    schema: str
+    name: str
+    columns: list[Column]
+
+
+class Begin(NamedTuple):
+    """`lsn` is the place of the transaction's commit record."""
+
+    lsn: int
+    time_us: int
+    xid: int
+
+
+class Commit(NamedTuple):
+    """Streaming from `end_lsn` gives the transactions after this one."""
+
+    end_lsn: int
+
+
+class Change(NamedTuple):
+    """`op` is c, u or d."""
+
+    op: str
+    oid: int
+    old: Cells | None
+    new: Cells | None
+
+
+class Truncate(NamedTuple):
+    """These tables were emptied."""
+
+    oids: tuple[int, ...]
+
+
+def decode(data: bytes) -> Relation | Begin | Commit | Change | Truncate | None:
+    """One message; None for those that say nothing about rows."""
+    tag = chr(data[0])
+    if tag in "IUD":
+        old, new, at = None, None, 5
+        if data[at] != ord("N"):
+            old, at = _cells(data, at + 1)
+        if tag != "D":
+            new, _ = _cells(data, at + 1)
+        return Change("c" if tag == "I" else tag.lower(), int.from_bytes(data[1:5]), old, new)
+    if tag == "B":
+        lsn, time_us, xid = struct.unpack_from(">QqI", data, 1)
+        return Begin(lsn, time_us + _EPOCH_2000_US, xid)
+    if tag == "C":
+        return Commit(int.from_bytes(data[10:18]))
+    if tag == "T":
+        return Truncate(struct.unpack_from(f">{int.from_bytes(data[1:5])}I", data, 6))
+    return _relation(data) if tag == "R" else None
+
+
+def _cells(data: bytes, at: int) -> tuple[Cells, int]:
+    cells: Cells = []
+    count, at = int.from_bytes(data[at : at + 2]), at + 2
+    for _ in range(count):
+        kind = data[at]
+        if kind == 116:  # t: text
+            end = at + 5 + _LENGTH(data, at + 1)[0]
+            cells.append(data[at + 5 : end].decode())
+            at = end
+        else:
+            cells.append(None if kind == 110 else UNCHANGED)  # n: null
+            at += 1
+    return cells, at
+
+
+def _string(data: bytes, at: int) -> tuple[str, int]:
+    end = data.index(0, at)
+    return data[at:end].decode(), end + 1
+
+
+def _relation(data: bytes) -> Relation:
+    schema, at = _string(data, 5)
+    name, at = _string(data, at)
+    count, at, columns = int.from_bytes(data[at + 1 : at + 3]), at + 3, []
+    for _ in range(count):
+        identifies = bool(data[at] & 1)
+        column, at = _string(data, at + 1)
+        oid, modifier = struct.unpack_from(">Ii", data, at)
+        columns.append(Column(column, oid, modifier, identifies))
+        at += 8
+    return Relation(int.from_bytes(data[1:5]), schema or "pg_catalog", name, columns)

@@ -1,0 +1,1 @@
+"""The SQL source and sink, on SQLAlchemy, with the settings of the JDBC connectors."""
