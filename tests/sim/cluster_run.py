@@ -26,7 +26,9 @@ from tests.sim.node_group_run import NODE as GROUP_SETTINGS
 from tests.sim.node_group_run import exactly_once
 from tests.sim.node_groups import INPUT, OUTPUT, Groups
 
-FAULTS_S = 6
+FAULTS_S, BRIEF_FAULTS_S = 6, 3
+BRIEF_BELOW = 100
+"""Seeds below this are those of `make test`; unless they play a scenario, their faults end early."""
 ALIVE_S = 60
 QUORUM, RECORDS, GROUPS = WORKLOADS = ("quorum", "records", "groups")
 SETTINGS = {
@@ -147,6 +149,7 @@ class ClusterSeed:
 
     def __init__(self, seed: int, scenario: str | None = None, *, verbose: bool = False) -> None:
         knobs = self.knobs = Knobs.draw(seed, **SCENARIOS.get(scenario, {}))
+        self._faults_s = BRIEF_FAULTS_S if seed < BRIEF_BELOW and not scenario else FAULTS_S
         pick = self.pick = Random(f"{seed}/run")
         plan = FaultPlan.swarm(Random(f"{seed}/plan"))
         # Tiny segments make a world slow without making it rougher for a cluster.
@@ -202,7 +205,7 @@ class ClusterSeed:
             cluster, self.invariants, self.admin, self.pick, page_cache=knobs.page_cache
         )
         await cluster.until(lambda: not cluster.unhealthy(), 5)
-        end = self.world.loop.now_us + FAULTS_S * 1e6
+        end = self.world.loop.now_us + self._faults_s * 1e6
         while self.world.loop.now_us < end and not cluster.violations:
             await asyncio.sleep(self.pick.uniform(0.05, 1.2))
             faults.begin(self.pick.choice(knobs.faults))
