@@ -95,17 +95,7 @@ class Broker:
         self.writer = replica_manager.writer
         self.metadata = metadata
         self.settings = settings
-        #: The epoch of this process' registration as a broker; -1 before, and without that role.
-        self.broker_epoch = -1
-        self.has_controller_role = "controller" in config.process_roles
-        #: Whether this node was the only voter when it started.
-        self.sole_voter = metadata.active
-        self.connector = Connector(ports, config)
-        #: Fired whenever `image` has changed.
-        self.published = Signal(self.clock)
-        metadata.subscribe(lambda *_: self.published.fire())
-        #: Bytes of the requests that are being forwarded.
-        self.forwarding_bytes = 0
+        self._init_membership()
         self.partitions = replica_manager.partitions
         self.allowed = Authorization(authorizer, ports.clock)
         self.quotas = quotas
@@ -146,6 +136,21 @@ class Broker:
         metadata.subscribe(self.replication.publish)
         self.coordinators = Coordinators(self)
         metadata.subscribe(self.coordinators.publish)
+
+    def _init_membership(self) -> None:
+        """This node's place in its cluster."""
+        config, metadata, ports = self.config, self.metadata, self.ports
+        #: The epoch of this process' registration as a broker; -1 before, and without that role.
+        self.broker_epoch = -1
+        self.has_controller_role = "controller" in config.process_roles
+        #: Whether this node was the only voter when it started.
+        self.sole_voter = metadata.active
+        self.connector = Connector(ports, config)
+        #: Fired whenever `image` has changed.
+        self.published = Signal(self.clock)
+        metadata.subscribe(lambda *_: self.published.fire())
+        #: Bytes of the requests that are being forwarded.
+        self.forwarding_bytes = 0
 
     @property
     def config(self) -> BrokerConfig:
