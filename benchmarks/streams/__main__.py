@@ -51,7 +51,7 @@ def command(contender: str) -> list[str]:
         if not PEERS.exists():
             subprocess.run([sys.executable, "-m", "venv", PEERS], check=True)
             subprocess.run([PEERS / "bin/pip", "install", "-q", "quixstreams==3.28.1"], check=True)
-        return [str(PEERS / "bin/python"), "-Wignore", str(HERE / "quix_jobs.py")]
+        return [str(PEERS / "bin/python"), str(HERE / "quix_jobs.py")]
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
     return ["java", quiet, "-Xmx1G", "-cp", f"{kafka_home()}/libs/*", str(HERE / "Jobs.java")]
 

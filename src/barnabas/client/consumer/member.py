@@ -84,7 +84,7 @@ class MemberShell(ABC, Generic[CoreT]):
         self._stepping = False
         self._held = 0
         self._timer: Timer | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], None] = {}  # ordered, so simulated runs repeat
 
     @abstractmethod
     def _carry_out(self, effect: Effect) -> None:
@@ -145,11 +145,11 @@ class MemberShell(ABC, Generic[CoreT]):
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.ensure_future(work)
-        self._tasks.add(task)
+        self._tasks[task] = None
         task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
+        self._tasks.pop(task, None)
         error = None if task.cancelled() else task.exception()
         if isinstance(error, Exception):  # nobody foresaw it: better told than stuck
             self._end(error)
