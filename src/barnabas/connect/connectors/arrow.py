@@ -186,14 +186,14 @@ def parquet_rows(file: IO[bytes]) -> Iterator[tuple[Schema, list[Any]]]:
         reader = require("pyarrow.parquet", "parquet").ParquetFile(file, pre_buffer=False)
         schema, fix = _connect_schema(pa.struct(list(reader.schema_arrow)))
         for batch in reader.iter_batches(ROWS_PER_READ, use_threads=False):
-            rows = _in_microseconds(batch).to_pylist()
+            rows = in_microseconds(batch).to_pylist()
             yield schema.as_optional(False), rows if fix is None else list(map(fix, rows))
     except (OSError, *_ERRORS) as error:
         raise DataError(f"it is not a complete Parquet file of known types: {error}") from None
 
 
-def _in_microseconds(batch: Any) -> Any:
-    """Python has no nanoseconds, and Connect's times have only milliseconds."""
+def in_microseconds(batch: Any) -> Any:
+    """A table or record batch with its timestamps in the unit of Python and Iceberg."""
     fields = [
         field.with_type(pa.timestamp("us", field.type.tz))
         if pa.types.is_timestamp(field.type)

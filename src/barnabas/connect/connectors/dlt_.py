@@ -1,0 +1,131 @@
+"""Loads topics into any destination of dlt: BigQuery, Snowflake, Redshift, ClickHouse and others."""
+
+from __future__ import annotations
+
+import os
+import re
+import tempfile
+from collections.abc import Mapping
+from typing import Any, Final
+
+from barnabas.connect.config import Config, Setting, suggestion
+from barnabas.connect.connector import Context
+from barnabas.connect.connectors.stores import local_path
+from barnabas.connect.connectors.warehouse import Changes, WarehouseSink, table_settings
+from barnabas.connect.errors import ConfigError, ConnectError, require
+from barnabas.connect.records import Batch
+
+DELETED: Final = "_deleted"
+
+
+def _dlt() -> Any:
+    os.environ.setdefault("RUNTIME__DLTHUB_TELEMETRY", "false")
+    return require("dlt", "dlt")
+
+
+def _destination(config: Config, context: Context) -> Any:
+    """dlt imports a destination whose name has dots, so the name is looked up here."""
+    destinations, name = _dlt().destinations, config["destination"]
+    known = [each for each in destinations.__all__ if each != "destination"]
+    if name not in known:
+        raise ConfigError("destination", f"dlt has no such destination.{suggestion(name, known)}")
+    credentials, options = config["destination.credentials"], {}
+    if credentials is not None:
+        is_file = "://" not in credentials or credentials.startswith(("sqlite", "duck", "file"))
+        if name == "duckdb" and "://" not in credentials:
+            credentials = str(local_path(credentials, context, "destination.credentials"))
+        elif context.access.folders is not None and (is_file or "?" in credentials):
+            raise ConfigError(
+                "destination.credentials",
+                "must be a server's URL without a query where the worker limits the folders; "
+                "put other credentials in the worker's environment, as dlt's manual describes",
+            )
+        options["credentials"] = credentials
+    elif name in ("duckdb", "ducklake", "lancedb", "qdrant") and context.access.folders is not None:
+        raise ConfigError("destination.credentials", "is required: the default is a local file")
+    if (url := config["destination.bucket.url"]) is not None:
+        options["bucket_url"] = str(local_path(url, context, "destination.bucket.url") or url)
+    return getattr(destinations, name)(**options)
+
+
+class DltSink(WarehouseSink):
+    """At least once. dlt creates the tables, adds columns and normalises names."""
+
+    settings = (
+        Setting("destination", doc="The name of a dlt destination, such as bigquery."),
+        Setting(
+            "destination.credentials",
+            "password",
+            None,
+            "A connection string; if unset, dlt looks in the worker's environment.",
+        ),
+        Setting("destination.bucket.url", default=None, doc="For the destination filesystem."),
+        Setting("dataset", default="kafka", doc="The dataset or schema of the tables."),
+        *table_settings(linger_ms=60_000),
+    )
+
+    _folder: tempfile.TemporaryDirectory[str] | None = None
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """The destination must be one of dlt's own."""
+        super().validate(config, context)
+        _destination(config, context)
+
+    def start(self) -> None:
+        """The pipeline's working folder is temporary: Kafka has what was not loaded."""
+        self._folder = tempfile.TemporaryDirectory(prefix="barnabas-dlt-")
+        name = re.sub(r"\W", "_", self.context.name, flags=re.ASCII)[:40].lower()
+        self._name = f"connect_{name}_{self.context.task_id}"
+        self._pipeline = _dlt().pipeline(
+            self._name,
+            pipelines_dir=self._folder.name,
+            destination=_destination(self.config, self.context),
+            dataset_name=self.config["dataset"],
+        )
+
+    def write(self, tables: Mapping[str, list[Batch]]) -> None:
+        """One load for all tables."""
+        dlt = _dlt()
+        resources = []
+        for table, batches in tables.items():
+            if changes := list(self.changes(batches)):
+                resources.append(self._resource(table, changes))
+        if not resources:
+            return
+        schema = dlt.Schema(self._name)
+        schema.remove_type_detection("iso_timestamp")  # text stays text
+        try:
+            self._pipeline.run(resources, schema=schema).raise_on_failed_jobs()
+        except require("dlt.pipeline.exceptions", "dlt").PipelineStepFailed as error:
+            raise _failure(error) from None
+
+    def _resource(self, table: str, changes: list[Changes]) -> Any:
+        records = [record for each in changes for record in each.records]
+        rows, hints, columns = [record.value for record in records], {}, changes[-1].key_columns
+        if columns:
+            last = {tuple(map(record.value.get, columns)): record for record in records}
+            rows = [
+                each.value | {DELETED: True} if each.key else each.value for each in last.values()
+            ]
+            hints = {"primary_key": columns, "write_disposition": "merge"}
+            if self.config["delete.enabled"]:
+                hints["columns"] = {DELETED: {"data_type": "bool", "hard_delete": True}}
+        name = re.sub(r"\W", "_", table, flags=re.ASCII)
+        return _dlt().resource([rows], name=name, **hints)
+
+    def stop(self) -> None:
+        """Remove the working folder."""
+        if self._folder is not None:
+            self._folder.cleanup()
+
+
+def _failure(error: BaseException) -> Exception:
+    """`ConnectionError` restarts the task, and with it the pipeline's half-done load."""
+    cause: BaseException | None = error
+    names = set()
+    while cause is not None:
+        names |= {kind.__name__ for kind in type(cause).__mro__}
+        cause = cause.__cause__
+    passing = names & {"TransientException", "ConnectionError", "LoadClientJobRetry"}
+    return (ConnectionError if passing else ConnectError)(str(error))

@@ -1,0 +1,253 @@
+"""MirrorMaker 2's source connector: copies topics, with their partitions, configs and ACLs.
+
+An offset sync is measured between two polls, as the last offset that was read and the last offset
+of the copy. Every later record is written after that, so a translated offset never skips one.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from barnabas import admin
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Polled
+from barnabas.connect.connectors.mirror_config import (
+    REPLICATING,
+    MirrorConnector,
+    factor,
+    matcher,
+    patterns,
+    periodic,
+)
+from barnabas.connect.connectors.mirror_formats import encode_sync
+from barnabas.connect.errors import ConnectError
+from barnabas.connect.records import Batch, Position, TopicPartition
+from barnabas.connect.runtime.topics import create_topic
+from barnabas.connect.schema import Schema
+from barnabas.sync import Consumer, Producer
+
+SYNC_SECONDS: Final = 1.0
+_BYTES: Final = Schema.BYTES.as_optional()
+_LOCAL_CONFIGS: Final = (
+    r"(follower|leader)\.replication\.throttled\.replicas",
+    r"message\.timestamp\.(type|difference\.max\.ms)",
+    r"unclean\.leader\.election\.enable",
+    r"min\.insync\.replicas",
+)
+
+
+class MirrorSource(MirrorConnector):
+    """The tasks divide the partitions by a hash, so new topics need no new task configs."""
+
+    settings = (
+        *REPLICATING,
+        factor("replication.factor"),
+        factor("offset-syncs.topic.replication.factor"),
+        *periodic("refresh.topics", 30, "Whether to look for new topics and partitions."),
+        *periodic("sync.topic.configs", 600, "Whether to copy the topics' configs."),
+        *periodic("sync.topic.acls", 600, "Whether to copy the topics' ACLs, except for writing."),
+        patterns("config.properties.exclude", _LOCAL_CONFIGS, "Configs that are not copied."),
+        Setting("emit.offset-syncs.enabled", "boolean", True, "Checkpoints need them."),
+        Setting("offset.lag.max", "long", 100, "Records between offset syncs.", minimum=0),
+        Setting("heartbeats.replication.enabled", "boolean", True, "Copy them in any case."),
+    )
+    exactly_once = True
+
+    @classmethod
+    def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
+        """`tasks.max` tasks."""
+        del context
+        return [{} for _ in range(config["tasks.max"])]
+
+    def start(self) -> None:
+        """Connect to both clusters."""
+        self._source, self._target = self.connect()
+        self._wanted = matcher(self.config["topics"], self.config["topics.exclude"])
+        self._copied_config = matcher([".*"], self.config["config.properties.exclude"])
+        settings = {"auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        settings |= self.settings_of("source", "consumer") | {"enable.auto.commit": "false"}
+        self._consumer: Any = self.clients.enter_context(Consumer(settings))
+        self._last_read: dict[TopicPartition, int] = {}
+        self._synced: dict[TopicPartition, tuple[int, int]] = {}
+        self._unsettled: dict[TopicPartition, float] = {}
+        """When each partition last had records; its copy may still be growing."""
+        self._measured_at = 0.0
+        self._topics: dict[str, int] = {}
+        self._producer: Any = None
+        if self.config["emit.offset-syncs.enabled"]:
+            side = self.config["offset-syncs.topic.location"]
+            self._sync_topic = self.policy.offset_syncs(side)
+            self.create_internal_topic(
+                side, self._sync_topic, "offset-syncs.topic.replication.factor"
+            )
+            self._producer = Producer(self.settings_of(side, "producer"))
+            self.clients.callback(self._producer.close, flush=False)
+        self.is_due("refresh.topics")
+        self._refresh()
+        if not self._topics:
+            self.context.log.warning("no topic of the source matches yet; waiting for one")
+
+    def poll(self) -> Polled:
+        """The next batch of the source."""
+        if self.is_due("refresh.topics"):
+            self._refresh()
+        if self.context.task_id == 0 and self._topics:
+            if self.is_due("sync.topic.configs"):
+                self._sync_configs()
+            if self.is_due("sync.topic.acls"):
+                self._sync_acls()
+        self._emit_syncs()
+        fetched = self._consumer.get_batch(timeout_ms=200) if self._last_read else None
+        if fetched is None:
+            return None
+        name = fetched.topic, fetched.partition
+        self._last_read[name], self._unsettled[name] = fetched.offsets[-1], time.monotonic()
+        return Batch(
+            self.policy.remote(fetched.topic),
+            fetched.values,
+            keys=fetched.keys,
+            value_schema=_BYTES,
+            key_schema=_BYTES,
+            headers=fetched.headers if any(fetched.headers) else None,
+            timestamps=[at if at >= 0 else None for at in fetched.timestamps],
+            partition=fetched.partition,
+            source_partition=self._partition(name),
+            source_offset={"offset": fetched.offsets[-1]},
+        )
+
+    def commit(self, offsets: Sequence[tuple[Position, Any]]) -> None:
+        """These records are in the copy now, so a sync can be exact."""
+        for partition, _ in offsets:
+            self._unsettled[partition["topic"], partition["partition"]] = time.monotonic()
+
+    def _partition(self, name: TopicPartition) -> Position:
+        """In the order of Java's map: offsets are found by the bytes of their key."""
+        return {"cluster": self.policy.source, "partition": name[1], "topic": name[0]}
+
+    def _is_copied(self, topic: str) -> bool:
+        policy = self.policy
+        heartbeats = self.config["heartbeats.replication.enabled"] and policy.is_heartbeats(topic)
+        wanted = heartbeats or self._wanted(topic)
+        return wanted and not policy.is_internal(topic) and not policy.is_cycle(topic)
+
+    def _refresh(self) -> None:
+        names = [name for name in self._source.list_topics() if self._is_copied(name)]
+        described = self._source.describe_topics(names).values() if names else ()
+        counts = {topic.name: len(topic.partitions) for topic in described}
+        if counts == self._topics:
+            return
+        self._create_copies(
+            {n: count for n, count in counts.items() if self._topics.get(n) != count}
+        )
+        self._topics, tasks = counts, self.config["tasks.max"]
+        positions = {}
+        for topic, count in counts.items():
+            for partition in range(count):
+                if (zlib.crc32(topic.encode()) + partition) % tasks == self.context.task_id:
+                    name = topic, partition
+                    stored = self.context.offset(self._partition(name)) or {"offset": -1}
+                    positions[name] = self._last_read.get(name, stored["offset"])
+        self._unsettled |= dict.fromkeys(
+            positions.keys() - self._last_read.keys(), time.monotonic()
+        )
+        self._last_read, self._measured_at = positions, 0.0
+        self._consumer.assign({name: last + 1 for name, last in positions.items()})
+
+    def _create_copies(self, counts: dict[str, int]) -> None:
+        if not counts:
+            return
+        existing, configs = self._target.list_topics(), self._configs(list(counts))
+        for topic, count in counts.items():
+            name = self.policy.remote(topic)
+            if name not in existing:
+                settings = self.settings_of("target", "admin")
+                create_topic(
+                    settings, name, count, self.config["replication.factor"], configs[topic]
+                )
+            elif len(self._target.describe_topics([name])[name].partitions) < count:
+                try:
+                    self._target.create_partitions({name: count})
+                except admin.AdminError as error:  # another task may have been first
+                    if len(self._target.describe_topics([name])[name].partitions) < count:
+                        raise ConnectError(f"{name} can't get more partitions: {error}") from None
+
+    def _configs(self, topics: list[str]) -> dict[str, dict[str, str]]:
+        """What is set on the topics themselves."""
+        found = self._source.describe_configs(map(_resource, topics))
+        return {
+            resource.name: {
+                name: entry.value
+                for name, entry in entries.items()
+                if entry.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG
+                and entry.value is not None
+                and self._copied_config(name)
+            }
+            for resource, entries in found.items()
+        }
+
+    def _sync_configs(self) -> None:
+        try:
+            changes = {
+                _resource(self.policy.remote(topic)): [
+                    admin.ConfigChange(name, admin.AlterOp.SET, value)
+                    for name, value in own.items()
+                ]
+                for topic, own in self._configs(list(self._topics)).items()
+                if own
+            }
+            if changes:
+                self._target.incremental_alter_configs(changes)
+        except admin.AdminError as error:
+            self.context.log.warning("the topics' configs were not copied: %s", error)
+
+    def _sync_acls(self) -> None:
+        """Nobody but the connector may write a copy."""
+        wanted = admin.AclBindingFilter(
+            admin.AclResourceType.TOPIC, pattern_type=admin.PatternType.LITERAL
+        )
+        try:
+            copies = []
+            for acl in self._source.describe_acls(wanted):
+                allows = acl.permission == admin.Permission.ALLOW
+                if acl.name in self._topics and not (
+                    allows and acl.operation == admin.Operation.WRITE
+                ):
+                    reduced = allows and acl.operation == admin.Operation.ALL
+                    operation = admin.Operation.READ if reduced else acl.operation
+                    copies.append(
+                        replace(acl, name=self.policy.remote(acl.name), operation=operation)
+                    )
+            if copies:
+                self._target.create_acls(copies)
+        except (admin.AdminError, admin.KafkaError) as error:
+            if getattr(error, "code", None) != admin.ErrorCode.SECURITY_DISABLED:
+                self.context.log.warning("the topics' ACLs were not copied: %s", error)
+
+    def _emit_syncs(self) -> None:
+        now, lag = time.monotonic(), max(self.config["offset.lag.max"], 1)
+        self._unsettled = {n: at for n, at in self._unsettled.items() if n in self._last_read}
+        names = list(self._unsettled)
+        if now - self._measured_at < SYNC_SECONDS:
+            names = [n for n in names if self._last_read[n] - self._synced.get(n, (0, 0))[0] >= lag]
+        else:
+            self._measured_at = now
+        if self._producer is None or not names:
+            return
+        copies = {(self.policy.remote(name[0]), name[1]): name for name in names}
+        ends = self._target.list_offsets(dict.fromkeys(copies, admin.OffsetSpec.LATEST))
+        for copy, name in copies.items():
+            sync = self._last_read[name], ends[copy].offset - 1
+            if sync != self._synced.get(name):
+                self._synced[name] = sync
+                key, value = encode_sync(name, *sync)
+                self._producer.send(self._sync_topic, value, key=key, partition=0)
+            elif now - self._unsettled[name] > 5 * SYNC_SECONDS:
+                del self._unsettled[name]
+
+
+def _resource(topic: str) -> admin.ConfigResource:
+    return admin.ConfigResource(admin.ResourceType.TOPIC, topic)

@@ -1,0 +1,192 @@
+"""The settings and clients that MirrorMaker 2's three connectors share."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import Any, Final
+
+from barnabas.client.admin.blocking import Admin
+from barnabas.client.admin.errors import AdminError
+from barnabas.connect.access import AccessDenied
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Source, SourceContext
+from barnabas.connect.connectors.mirror_formats import ReplicationPolicy
+from barnabas.connect.connectors.partitioners import class_choice
+from barnabas.connect.errors import ConfigError, ConnectError
+from barnabas.connect.patterns import compile_pattern
+from barnabas.connect.runtime.topics import create_topic
+from barnabas.connect.runtime.worker_config import client_problem
+
+_SECRETS: Final = ("sasl.jaas.config", "sasl.password", "ssl.key.password", "ssl.keystore.password")
+
+
+def _policy(text: str) -> str:
+    return class_choice(text, "ReplicationPolicy", ("Default", "Identity"))
+
+
+def matcher(included: Sequence[str], excluded: Sequence[str] = ()) -> Callable[[str], bool]:
+    """Whether a name matches one of the first patterns and none of the second."""
+    wanted, unwanted = list(map(compile_pattern, included)), list(map(compile_pattern, excluded))
+    return lambda name: (
+        any(each.fullmatch(name) for each in wanted)
+        and not any(each.fullmatch(name) for each in unwanted)
+    )
+
+
+def patterns(name: str, default: Sequence[str], doc: str) -> Setting:
+    """A setting that lists regular expressions."""
+    return Setting(name, "list", default, doc, check=matcher)
+
+
+def factor(name: str) -> Setting:
+    """A setting for a replication factor."""
+    return Setting(name, "short", None, "Up to 3 if unset; -1 for the brokers' default.")
+
+
+COMMON: Final = (
+    Setting("source.cluster.alias", default="source", doc="The name of the cluster to copy from."),
+    Setting("target.cluster.alias", default="target", doc="The name of the worker's cluster."),
+    Setting("replication.policy.class", default="Default", doc="Or Identity.", check=_policy),
+    Setting("replication.policy.separator", default=".", doc="Between alias and topic."),
+    *(
+        Setting(f"{side}.cluster.{key}", "password", None, "A client's setting.")
+        for side in ("source", "target")
+        for key in _SECRETS
+    ),
+)
+REPLICATING: Final = (
+    *COMMON,
+    Setting("source.cluster.bootstrap.servers", doc="The cluster to copy from."),
+    patterns("topics", (".*",), "Regular expressions of the topics to copy."),
+    patterns("topics.exclude", (r"mm2.*\.internal", r".*\.replica", "__.*"), "Those to leave out."),
+    Setting(
+        "offset-syncs.topic.location",
+        default="source",
+        doc="The cluster that holds the offset syncs.",
+        choices=("source", "target"),
+    ),
+)
+
+
+def client_settings(config: Config, side: str, role: str) -> dict[str, str]:
+    """Only what the connector's config says: the worker's login is never sent elsewhere."""
+    settings = config.prefixed(f"{side}.cluster.")
+    own = {k.removeprefix(f"{role}."): v for k, v in settings.items() if k.startswith(f"{role}.")}
+    others = ("consumer.", "producer.", "admin.")
+    shared = {k: v for k, v in settings.items() if k != "alias" and not k.startswith(others)}
+    return shared | own | config.prefixed(f"{side}.{role}.")
+
+
+def replication_policy(config: Config) -> ReplicationPolicy:
+    """See `ReplicationPolicy`."""
+    return ReplicationPolicy(
+        config["source.cluster.alias"],
+        config["target.cluster.alias"],
+        config["replication.policy.separator"] or ".",
+        _policy(config["replication.policy.class"]) == "Identity",
+    )
+
+
+class MirrorConnector(Source):
+    """The target is the worker's own cluster."""
+
+    accepted = tuple(
+        f"{side}.{kind}.*"
+        for side in ("source", "target")
+        for kind in ("cluster", "consumer", "producer", "admin")
+    )
+    default_converter = "ByteArrayConverter"
+
+    def __init__(self, config: Config, context: SourceContext) -> None:
+        super().__init__(config, context)
+        self.policy = replication_policy(config)
+        self.clients = ExitStack()
+        self._last: dict[str, float] = {}
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """The clients' settings must be valid, and name only allowed files."""
+        if config["source.cluster.alias"] == config["target.cluster.alias"]:
+            raise ConfigError("target.cluster.alias", "must differ from source.cluster.alias")
+        for key, value in config.raw.items():
+            try:
+                if key.startswith(("source.", "target.")) and key.endswith((".location", ".file")):
+                    context.path(value)
+            except AccessDenied as error:
+                raise ConfigError(key, str(error)) from None
+        for role in ("admin", "consumer", "producer") if "topics" in config else ():
+            if problem := client_problem(role, client_settings(config, "source", role)):
+                raise ConfigError(
+                    "source.cluster.bootstrap.servers", f"source.cluster.*: {problem}"
+                )
+
+    @classmethod
+    def alter_offsets(
+        cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
+    ) -> bool:
+        """Accept offsets of the form `{"offset": n}`."""
+        del config, context
+        if any(offset and type(offset.get("offset")) is not int for _, offset in offsets):
+            raise ConnectError("an offset must be null or have a whole number 'offset'")
+        return True
+
+    @classmethod
+    def is_transient(cls, error: Exception) -> bool:
+        """A cluster that can't be reached may come back."""
+        causes = error.failures.values() if isinstance(error, AdminError) else [error]
+        passing = super().is_transient
+        return all(passing(cause) or getattr(cause, "retriable", False) for cause in causes)
+
+    def settings_of(self, side: str, role: str) -> dict[str, str]:
+        """The settings of a client of the source or the target."""
+        if side == "source":
+            return client_settings(self.config, side, role)
+        return self.context.client_settings(role)
+
+    def connect(self) -> tuple[Admin, Admin]:
+        """Admins of source and target, which `stop` closes."""
+        source = self.clients.enter_context(Admin(self.settings_of("source", "admin")))
+        target = self.clients.enter_context(Admin(self.settings_of("target", "admin")))
+        own = target.describe_cluster().cluster_id
+        if "bootstrap.servers" in (named := client_settings(self.config, "target", "admin")):
+            with Admin(named) as other:
+                if other.describe_cluster().cluster_id != own:
+                    raise ConnectError(
+                        "target.cluster.bootstrap.servers is not the worker's cluster; "
+                        "start the worker with the target's bootstrap.servers"
+                    )
+        if source.describe_cluster().cluster_id == own:
+            raise ConnectError(
+                "source.cluster.bootstrap.servers is the worker's own cluster; "
+                "start the worker with the target's bootstrap.servers"
+            )
+        return source, target
+
+    def create_internal_topic(self, side: str, name: str, factor_setting: str) -> None:
+        """A compacted topic with one partition."""
+        settings, configs = self.settings_of(side, "admin"), {"cleanup.policy": "compact"}
+        create_topic(settings, name, 1, self.config[factor_setting], configs)
+
+    def is_due(self, work: str) -> bool:
+        """Whether to do the work of `{work}.enabled` and `{work}.interval.seconds` now."""
+        seconds, now = self.config[f"{work}.interval.seconds"], time.monotonic()
+        if not self.config[f"{work}.enabled"] or seconds < 0:
+            return False
+        if work in self._last and now - self._last[work] < seconds:
+            return False
+        self._last[work] = now
+        return True
+
+    def stop(self) -> None:
+        """Close the clients."""
+        self.clients.close()
+
+
+def periodic(work: str, seconds: int, doc: str, *, enabled: bool = True) -> tuple[Setting, Setting]:
+    """The two settings that `is_due` reads."""
+    return (
+        Setting(f"{work}.enabled", "boolean", enabled, doc),
+        Setting(f"{work}.interval.seconds", "long", seconds, "How often."),
+    )

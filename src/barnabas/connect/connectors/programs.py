@@ -1,0 +1,270 @@
+"""Runs the programs of Singer and Airbyte, which speak JSON Lines. The worker's config names them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import select
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+from barnabas.connect.config import Config, Setting
+from barnabas.connect.connector import Context, Polled, Source, SourceContext
+from barnabas.connect.converters.json_data import dumps
+from barnabas.connect.errors import ConfigError, ConnectError, DataError
+from barnabas.connect.records import Batch, Position, Record
+from barnabas.serialization.json_text import loaded
+
+MAX_LINE_BYTES: Final = 64 << 20
+TAIL_BYTES: Final = 2000
+_SECRET_NAME: Final = re.compile("pass|secret|token|key|credential|auth|ur[il]|dsn", re.IGNORECASE)
+
+
+def json_object(text: str) -> dict[str, Any]:
+    """Raises `ValueError` that does not quote the text."""
+    try:
+        value = json.loads(text)
+    except ValueError as error:
+        raise ValueError(f"it is not JSON: {error}") from None
+    if not isinstance(value, dict):
+        raise ValueError("it must be a JSON object")
+    return value
+
+
+SETTINGS: Final = (
+    Setting("command", "command", doc="The NAME of commands.NAME in the worker's config."),
+    Setting("command.config", "password", None, "The program's config as JSON.", check=json_object),
+)
+
+
+def check_config(config: Config, context: Context) -> None:
+    """A program's config can name any file, so it counts as access to all folders."""
+    if config["command.config"] is not None and context.access.folders is not None:
+        raise ConfigError(
+            "command.config",
+            "is not taken where the worker limits the folders; "
+            "add --config FILE to the command in the worker's config",
+        )
+
+
+def _secrets(value: Any, secret: bool = False) -> Iterator[str]:
+    if isinstance(value, dict):
+        for name, item in value.items():
+            yield from _secrets(item, secret or bool(_SECRET_NAME.search(name)))
+    elif isinstance(value, list):
+        for item in value:
+            yield from _secrets(item, secret)
+    elif secret and isinstance(value, str) and len(value) >= 4:
+        yield value
+
+
+class Program:
+    """One run. Its pipes never block, so it can't hold up the task."""
+
+    def __init__(
+        self, config: Config, context: Context, arguments: Sequence[str] = (), **files: Any
+    ) -> None:
+        """Each of `files` that is not None is written as JSON and passed as `--NAME PATH`."""
+        self._name = config["command"]
+        command = context.command(self._name)
+        # Airbyte's verb goes before a --config that the worker's command has.
+        at = command.index("--config") if "--config" in command else len(command)
+        command[at:at] = arguments
+        own = None if config["command.config"] is None else json_object(config["command.config"])
+        self._hidden = sorted(_secrets(own), key=len, reverse=True)
+        self._folder = tempfile.TemporaryDirectory(prefix="barnabas-connect-")
+        for name, content in {"config": own, **files}.items():
+            if content is not None:
+                path = Path(self._folder.name, f"{name}.json")
+                path.write_text(dumps(content), "utf-8")
+                command += [f"--{name}", str(path)]
+        pipe = subprocess.PIPE
+        try:
+            self._process: Any = subprocess.Popen(
+                command, bufsize=0, stdin=pipe, stdout=pipe, stderr=pipe, process_group=0
+            )
+        except OSError as error:
+            self._folder.cleanup()
+            raise ConnectError(
+                f"commands.{self._name} can't be run: {command[0]}: {error.strerror}"
+            ) from None
+        os.set_blocking(self._process.stdin.fileno(), False)
+        self._open = [self._process.stdout, self._process.stderr]
+        self._output, self._log = bytearray(), b""
+
+    def _exchange(self, seconds: float, data: memoryview | None = None) -> int:
+        """Read what has come, and write what fits. Returns how much was written."""
+        poller = select.poll()
+        for pipe in self._open:
+            poller.register(pipe, select.POLLIN)
+        if data is not None:
+            poller.register(self._process.stdin, select.POLLOUT)
+        ready = dict(poller.poll(seconds * 1000))
+        for pipe in [each for each in self._open if each.fileno() in ready]:
+            if not (chunk := pipe.read(1 << 18)):
+                self._open.remove(pipe)
+            elif pipe is self._process.stdout:
+                self._output += chunk
+            else:
+                self.note(chunk)
+        if data is not None and self._process.stdin.fileno() in ready:
+            return self._process.stdin.write(data) or 0
+        return 0
+
+    def note(self, text: bytes) -> None:
+        """Keep text for the error message of a failed run."""
+        self._log = (self._log + text)[-32 * TAIL_BYTES :]
+
+    def lines(self, seconds: float) -> list[bytes] | None:
+        """The lines that it has printed. None once it has ended; raises if it has failed."""
+        if not self._open and not self._output:
+            with suppress(subprocess.TimeoutExpired):
+                if self._process.wait(seconds):
+                    raise self._failure()
+                return None
+            return []
+        self._exchange(seconds)
+        end = self._output.rfind(b"\n") + 1 if self._open else len(self._output)
+        lines = bytes(self._output[:end]).split(b"\n")
+        del self._output[:end]
+        if len(self._output) > MAX_LINE_BYTES:
+            raise ConnectError(f"{self._name} printed a line of over {MAX_LINE_BYTES >> 20} MiB")
+        return [line for line in lines if line.strip()]
+
+    def write(self, data: bytes, seconds: float) -> None:
+        """Send `data` to its input. What it prints meanwhile is dropped."""
+        rest, deadline = memoryview(data), time.monotonic() + seconds
+        try:
+            while rest:
+                rest = rest[self._exchange(0.2, rest) :]
+                self._output.clear()
+                self._check(deadline)
+        except BrokenPipeError:
+            self.finish(seconds)
+            raise self._failure() from None
+
+    def finish(self, seconds: float) -> list[bytes]:
+        """End its input and wait until it has succeeded. Returns the last lines it printed."""
+        self._process.stdin.close()
+        deadline, printed = time.monotonic() + seconds, list[bytes]()
+        while (lines := self.lines(0.2)) is not None:
+            printed = (printed + lines)[-1000:]
+            self._check(deadline)
+        return printed
+
+    def _check(self, deadline: float) -> None:
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{self._name} did not finish within command.timeout.ms")
+
+    def _failure(self) -> ConnectError:
+        log = self._log.decode(errors="replace")
+        for secret in self._hidden:
+            log = log.replace(secret, "[hidden]").replace(json.dumps(secret)[1:-1], "[hidden]")
+        lines = log[-TAIL_BYTES:].strip().splitlines()[len(log) > TAIL_BYTES :] or ["no message"]
+        status = self._process.returncode
+        return ConnectError(
+            f"{self._name} ended with status {status}: " + "\n".join([lines[-1], *lines[:-1]])
+        )
+
+    def close(self) -> None:
+        """End it and its children, and remove its files."""
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            if self._process.poll() is None:
+                with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+                    os.killpg(self._process.pid, number)
+                    self._process.wait(2)
+        for pipe in (self._process.stdin, self._process.stdout, self._process.stderr):
+            pipe.close()
+        self._folder.cleanup()
+
+
+class ProgramSource(Source):
+    """Runs a program again and again. Its state messages become the offsets."""
+
+    settings: ClassVar[Sequence[Setting]] = (
+        *SETTINGS,
+        Setting("topic", default="${stream}", doc="The topic; ${stream} is the stream's name."),
+        Setting("streams", "list", (), "The streams to read; all if unset."),
+        Setting("poll.interval.ms", "long", 300_000, "The pause between runs; -1 for one run."),
+        Setting("command.timeout.ms", "long", 300_000, "For listing the streams.", minimum=1),
+    )
+
+    def __init__(self, config: Config, context: SourceContext) -> None:
+        super().__init__(config, context)
+        self.program: Program | None = None
+        self.key_fields: dict[str, Sequence[str]] = {}
+        self._due = 0.0
+        self._ended_once = False
+
+    @classmethod
+    def validate(cls, config: Config, context: Context) -> None:
+        """See `check_config`."""
+        check_config(config, context)
+
+    def launch(self) -> Program:
+        """Start a run from the latest state."""
+        raise NotImplementedError
+
+    def handle(self, message: dict[str, Any]) -> Record | Batch | None:
+        """What a message stands for. May raise `KeyError` or `TypeError` for a malformed one."""
+        raise NotImplementedError
+
+    def unreadable(self, line: bytes) -> None:
+        """The program has printed something that is no message."""
+        error = DataError(f"{self.config['command']} printed a line that is no valid message")
+        self.context.report(Record(self.config["topic"], line), error)
+
+    def poll(self) -> Polled:
+        """What the program has printed."""
+        if self.program is None:
+            if time.monotonic() < self._due:
+                return None
+            self.program = self.launch()
+        try:
+            lines = self.program.lines(0.2)
+        except ConnectError as error:
+            if self._ended_once:  # the config has worked before, so the trouble may pass
+                raise ConnectionError(str(error)) from None
+            raise
+        if lines is None:
+            self.stop()
+            pause, self._ended_once = self.config["poll.interval.ms"], True
+            self._due = time.monotonic() + (pause / 1000 if pause >= 0 else float("inf"))
+            self.context.request_commit()
+        items = []
+        for line in lines or ():
+            try:
+                items.append(self.handle(loaded(line)))
+            except (ValueError, KeyError, TypeError, AttributeError):
+                self.unreadable(line)
+        return [item for item in items if item is not None]
+
+    def record(self, stream: str, value: dict[str, Any]) -> Record | None:
+        """The record of a stream, keyed by the stream's primary key."""
+        if self.config["streams"] and stream not in self.config["streams"]:
+            return None
+        key = {name: value.get(name) for name in self.key_fields.get(stream, ())}
+        return Record(self._topic(stream), value, key or None)
+
+    def _topic(self, stream: str) -> str:
+        return str(self.config["topic"]).replace(
+            "${stream}", re.sub(r"[^\w.-]", "_", stream, flags=re.A)
+        )
+
+    def checkpoint(self, partition: Position, state: Any) -> Batch:
+        """Stores `state` once the records before it are in Kafka."""
+        offset = {"state": dumps(state)}
+        return Batch(self._topic("state"), [], source_partition=partition, source_offset=offset)
+
+    def stop(self) -> None:
+        """End the run."""
+        if self.program is not None:
+            self.program.close()
+            self.program = None
