@@ -102,7 +102,8 @@ class DltSink(WarehouseSink):
 
     def _resource(self, table: str, changes: list[Changes]) -> Any:
         records = [record for each in changes for record in each.records]
-        rows, hints, columns = [record.value for record in records], {}, changes[-1].key_columns
+        rows, columns = [record.value for record in records], changes[-1].key_columns
+        hints: dict[str, Any] = {}
         if columns:
             last = {tuple(map(record.value.get, columns)): record for record in records}
             rows = [

@@ -136,7 +136,7 @@ class FolderSource(Source):
         """The next rows of the current file."""
         if self._reading is None and not self._queue:
             self._scan()
-        batches = []
+        batches: list[Batch] = []
         while len(batches) < 100 and (self._reading is not None or self._queue):
             self._reading = self._reading or self._read(self._queue.popleft())
             batch = next(self._reading, None)

@@ -144,13 +144,13 @@ class MirrorSource(MirrorConnector):
             {n: count for n, count in counts.items() if self._topics.get(n) != count}
         )
         self._topics, tasks = counts, self.config["tasks.max"]
-        positions = {}
+        positions: dict[TopicPartition, int] = {}
         for topic, count in counts.items():
             for partition in range(count):
                 if (zlib.crc32(topic.encode()) + partition) % tasks == self.context.task_id:
                     name = topic, partition
                     stored = self.context.offset(self._partition(name)) or {"offset": -1}
-                    positions[name] = self._last_read.get(name, stored["offset"])
+                    positions[name] = self._last_read.get(name, int(stored["offset"]))
         self._unsettled |= dict.fromkeys(
             positions.keys() - self._last_read.keys(), time.monotonic()
         )

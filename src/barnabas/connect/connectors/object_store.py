@@ -274,7 +274,7 @@ def _recover(store: Store, key: str) -> bytes | None:
     """Complete or undo an unfinished write. Returns the manifest."""
     data = store.read(key)
     try:
-        manifest = {"next": 0} if data is None else json.loads(data)
+        manifest: Any = {"next": 0} if data is None else json.loads(data)
         offset, objects = int(manifest["next"]), manifest.get("objects")
     except (ValueError, KeyError, TypeError):
         raise ConnectError(
