@@ -44,16 +44,23 @@ def check_mirroring(source, target, folder):
         with LocalWorker(target, settings) as worker:
             for kind in ("Source", "Checkpoint", "Heartbeat"):
                 tasks = {"tasks.max": "2"} if kind == "Source" else {}
-                worker.create(kind, {"connector.class": f"{MIRROR}{kind}Connector", **config, **tasks})
+                worker.create(
+                    kind, {"connector.class": f"{MIRROR}{kind}Connector", **config, **tasks}
+                )
                 worker.wait_for(kind, *["RUNNING"] * (1 + len(tasks)))
-            assert shown(read_topic(target, "A.orders", 20)) == shown(read_topic(source, "orders", 20))
+            assert shown(read_topic(target, "A.orders", 20)) == shown(
+                read_topic(source, "orders", 20)
+            )
             eventually(lambda: committed("done") == 20)
             assert 0 <= committed("behind") <= 15
             beat = read_topic(target, "heartbeats", 1)[0]
             assert (beat.key, beat.value[:2], len(beat.value)) == (b"\0\1A\0\1B", b"\0\0", 10)
             last = b"\0\4done\0\x08A.orders\0\0\0\1", struct.pack(">hqqh", 0, 30, 20, 0)
             eventually(
-                lambda: last in [(e.key, e.value) for e in read_topic(target, "A.checkpoints.internal", 1)]
+                lambda: (
+                    last
+                    in [(e.key, e.value) for e in read_topic(target, "A.checkpoints.internal", 1)]
+                )
             )
             a.create_partitions({"orders": 3})
             with Producer(bootstrap_servers=source) as fresh:
@@ -63,10 +70,14 @@ def check_mirroring(source, target, folder):
         producer.send("orders", b"while stopped", partition=1).result()
         with LocalWorker(target, settings) as worker:
             worker.create("Source", {"connector.class": f"{MIRROR}SourceConnector", **config})
-            assert shown(read_topic(target, "A.orders", 22)) == shown(read_topic(source, "orders", 22))
+            assert shown(read_topic(target, "A.orders", 22)) == shown(
+                read_topic(source, "orders", 22)
+            )
         resource = admin.ConfigResource(admin.ResourceType.TOPIC, "A.orders")
         entries = b.describe_configs([resource])[resource].values()
-        own = {e.name: e.value for e in entries if e.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG}
+        own = {
+            e.name: e.value for e in entries if e.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG
+        }
         assert own == {"retention.ms": "-1"}
         assert not {"A.x", "A.B.back"} & set(b.list_topics())
 

@@ -87,12 +87,16 @@ def test_names_are_quoted(database):
     with sink_of(database, {"table.name.format": "a.${topic}"}) as sink:
         sink.put([Record(odd, {odd: 1, "select": "it's"})])
         sink.commit()
-    names = query(database, "SELECT table_name, column_name FROM duckdb_columns() WHERE table_name LIKE 'a.%'")
+    names = query(
+        database, "SELECT table_name, column_name FROM duckdb_columns() WHERE table_name LIKE 'a.%'"
+    )
     assert names == [(f"a.{odd}", odd), (f"a.{odd}", "select")]
 
 
 def test_waits_for_a_program_that_has_the_file_open(database):
-    holder = "import duckdb, sys; db = duckdb.connect(sys.argv[1]); print(flush=True); sys.stdin.read()"
+    holder = (
+        "import duckdb, sys; db = duckdb.connect(sys.argv[1]); print(flush=True); sys.stdin.read()"
+    )
     with sink_of(database) as sink:
         sink.put([{"n": 1}])
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

@@ -77,7 +77,10 @@ def test_only_the_worker_names_commands_and_files(tmp_path):
 
 def test_an_airbyte_error_trace_is_the_message():
     code = 'say(type="TRACE", trace={"type": "ERROR", "error": {"message": "no such host"}}); sys.exit(1)'
-    with pytest.raises(ConnectError, match="no such host"), harness(SourceHarness, "AirbyteSource", code):
+    with (
+        pytest.raises(ConnectError, match="no such host"),
+        harness(SourceHarness, "AirbyteSource", code),
+    ):
         pass
 
 

@@ -20,12 +20,17 @@ def installed(name):
 def command(folder, script):
     """A script of a folder of packages, which sees no other packages."""
     home = installed(folder)
-    return shlex.join(["env", f"PYTHONPATH={home}", sys.executable, "-S", str(home / "bin" / script)])
+    return shlex.join(
+        ["env", f"PYTHONPATH={home}", sys.executable, "-S", str(home / "bin" / script)]
+    )
 
 
 @contextlib.contextmanager
 def running(arguments, log, **options):
-    with log.open("ab") as file, subprocess.Popen(arguments, stdout=file, stderr=file, **options) as process:
+    with (
+        log.open("ab") as file,
+        subprocess.Popen(arguments, stdout=file, stderr=file, **options) as process,
+    ):
         try:
             yield process
         finally:

@@ -25,22 +25,41 @@ def s3(tmp_path, libraries):  # noqa: ARG001
     ports = set()
     while len(ports) < 8:
         ports.add(free_port())
-    names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
+    names = [
+        f"{part}.port{kind}"
+        for part in ("master", "volume", "filer", "s3")
+        for kind in ("", ".grpc")
+    ]
     port_of = dict(zip(names, ports, strict=True))
-    user = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
+    user = {
+        "name": "test",
+        "credentials": [{"accessKey": KEY, "secretKey": SECRET}],
+        "actions": ["Admin"],
+    }
     (tmp_path / "s3.json").write_text(json.dumps({"identities": [user]}))
     arguments = [installed("seaweedfs") / "bin/weed", "server", "-s3", f"-dir={tmp_path}"]
-    arguments += ["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3.ip.bind=127.0.0.1", "-s3.port.iceberg=0"]
+    arguments += [
+        "-ip=127.0.0.1",
+        "-ip.bind=127.0.0.1",
+        "-s3.ip.bind=127.0.0.1",
+        "-s3.port.iceberg=0",
+    ]
     arguments += ["-master.telemetry=false", "-master.volumeSizeLimitMB=16", "-volume.max=30"]
     arguments += ["-volume.minFreeSpace=0", f"-s3.config={tmp_path}/s3.json"]
     arguments += [f"-{name}={port}" for name, port in port_of.items()]
     endpoint = f"http://127.0.0.1:{port_of['s3.port']}"
     with running(arguments, tmp_path / "weed.log", cwd=tmp_path):
-        files = s3fs.S3FileSystem(key=KEY, secret=SECRET, endpoint_url=endpoint, use_listings_cache=False)
+        files = s3fs.S3FileSystem(
+            key=KEY, secret=SECRET, endpoint_url=endpoint, use_listings_cache=False
+        )
 
         def ready():
             with contextlib.suppress(Exception):
-                return files.mkdirs("lake", exist_ok=True) or files.pipe_file("lake/ready", b"x") or True
+                return (
+                    files.mkdirs("lake", exist_ok=True)
+                    or files.pipe_file("lake/ready", b"x")
+                    or True
+                )
 
         eventually(lambda: "Start Seaweed S3" in (tmp_path / "weed.log").read_text())
         eventually(ready)
@@ -77,10 +96,16 @@ def test_each_record_is_stored_once_though_the_group_loses_its_offsets(s3, tmp_p
         for start in (0, 500):
             with Producer(bootstrap_servers=address) as producer:
                 for n in range(start, start + 500):
-                    producer.send("events", json.dumps({"n": n, "city": ["Köln", "a/b"][n % 2]}).encode())
+                    producer.send(
+                        "events", json.dumps({"n": n, "city": ["Köln", "a/b"][n % 2]}).encode()
+                    )
             with LocalWorker(address, settings) as worker:
                 worker.create("lake", config | {"topics.dir": "topics"})
-                eventually(lambda end=start + 500: worker.wait_for("lake", "RUNNING") and len(stored()) >= end)
+                eventually(
+                    lambda end=start + 500: (
+                        worker.wait_for("lake", "RUNNING") and len(stored()) >= end
+                    )
+                )
                 if start:
                     worker.create("wrong", config | {"aws.secret.access.key": "wrong-secret"})
                     [task] = worker.wait_for("wrong", "FAILED")

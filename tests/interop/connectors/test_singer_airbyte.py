@@ -10,9 +10,14 @@ from tests.interop.connectors.installed import command
 
 def test_from_tap_jsonl_to_target_csv(tmp_path):
     (tmp_path / "a.jsonl").write_text('{"id": 1, "code": "007"}\n{"id": 2, "code": "Köln, DE"}\n')
-    worker = {"commands.tap": command("tap", "tap-jsonl"), "commands.csv": command("target", "target-csv")}
+    worker = {
+        "commands.tap": command("tap", "tap-jsonl"),
+        "commands.csv": command("target", "target-csv"),
+    }
     own = {"path": f"{tmp_path}/*.jsonl", "stream_name": "users", "primary_keys": ["id"]}
-    with SourceHarness("SingerSource", {"command": "tap", "command.config": json.dumps(own)}, worker=worker) as tap:
+    with SourceHarness(
+        "SingerSource", {"command": "tap", "command.config": json.dumps(own)}, worker=worker
+    ) as tap:
         records = run_once(tap)
         assert [(r.topic, r.key) for r in records] == [("users", {"id": 1}), ("users", {"id": 2})]
         tap.commit()
@@ -20,7 +25,9 @@ def test_from_tap_jsonl_to_target_csv(tmp_path):
         tap.restart()
         assert [record.value["id"] for record in run_once(tap)] == [3]
     own = {"output_path": str(tmp_path / "out")}
-    with SinkHarness("SingerSink", {"command": "csv", "command.config": json.dumps(own)}, worker=worker) as target:
+    with SinkHarness(
+        "SingerSink", {"command": "csv", "command.config": json.dumps(own)}, worker=worker
+    ) as target:
         target.put(records)
         assert target.commit() == {("users", 0): 2}
     with (tmp_path / "out" / "users.csv").open(encoding="utf-8") as file:

@@ -9,7 +9,12 @@ from barnabas.connect import ConfigError, Record, Schema
 from barnabas.connect.testing import SinkHarness
 
 pytestmark = [pytest.mark.usefixtures("libraries"), pytest.mark.filterwarnings("ignore")]
-UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id", "delete.enabled": True}
+UPSERT = {
+    "insert.mode": "upsert",
+    "pk.mode": "record_key",
+    "pk.fields": "id",
+    "delete.enabled": True,
+}
 
 
 def iceberg(folder, more=None, worker=None):
@@ -53,7 +58,9 @@ def test_iceberg_upserts_and_deletes(tmp_path):
     with iceberg(tmp_path, UPSERT) as sink:
         sink.put(record(key, row, old) for key in (1, 2, 3))
         sink.commit()
-        sink.put([record(1, None, None), record(3, row, old), record(3, row | {"tags": ["a"]}, new)])
+        sink.put(
+            [record(1, None, None), record(3, row, old), record(3, row | {"tags": ["a"]}, new)]
+        )
         sink.commit()
         sink.put([record(4, row | {"tags": ["b"]}, new)])
         sink.commit()

@@ -185,7 +185,7 @@ class DuckDbSink(WarehouseSink):
         )
         if not db.execute(query, [table]).fetchall():
             return {}
-        empty = db.execute(f"SELECT * FROM {quoted(table)} LIMIT 0").arrow()
+        empty = require("pyarrow", "duckdb").table(db.sql(f"SELECT * FROM {quoted(table)} LIMIT 0"))
         return {field.name.lower(): field.type for field in empty.schema}
 
     def _widen(self, db: Any, table: str, name: str) -> Any:

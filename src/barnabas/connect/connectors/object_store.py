@@ -232,7 +232,7 @@ class ObjectStoreSink(Sink):
             if data:
                 # The name has the topic that was read: a transform may route several into one.
                 objects[f"{folder}/{name[0]}+{name[1]}+{records[0].offset:010}{suffix}"] = data
-        getattr(self.context, "flush_reports", lambda: None)()
+        self.context.flush_reports()
         store, key = self._store, _manifest_key(self.config, self.context, name)
         if store.read(key) != self._manifests[name]:
             raise Superseded(f"another task has written {name[0]}-{name[1]} to the store")

@@ -31,8 +31,12 @@ _PARTITION: Final = {"protocol": "singer"}
 _FORMATS: Final = {DATE_NAME: "date", TIME_NAME: "time", TIMESTAMP_NAME: "date-time"}
 _TYPES: Final = {
     **dict.fromkeys(INTEGER_BITS, "integer"),
-    **{"float32": "number", "float64": "number", "boolean": "boolean", "array": "array"},
-    **{"map": "object", "struct": "object"},
+    "float32": "number",
+    "float64": "number",
+    "boolean": "boolean",
+    "array": "array",
+    "map": "object",
+    "struct": "object",
 }
 _CLASSES: Final = {bool: "boolean", int: "integer", float: "number", Decimal: "number"}
 
