@@ -147,8 +147,12 @@ class TransactionShard:
         Each is aborted by a decision of its own: one that the log refuses holds up no other.
         """
         effects = Effects()
-        ongoing, transactions = State.ONGOING, self.state.transactions
-        late = [n for n, each in transactions.items() if each.state is ongoing and _late(each, now)]
+        state, transactions = State.ONGOING, self.state.transactions
+        ongoing = {name: each for name, each in transactions.items() if each.state is state}
+        for each in ongoing.values():
+            # A former coordinator's clock may be ahead: its timeout must not wait for that.
+            each.start_ms = min(each.start_ms, now.wall)
+        late = [name for name, each in ongoing.items() if _late(each, now)]
         for number, name in enumerate(late):
             effects.set_timer(AbortTimer(name), now.monotonic + number // ABORTED_AT_ONCE)
         effects.set_timer(ABORT, now.monotonic + self.state.settings.abort_interval_ms)

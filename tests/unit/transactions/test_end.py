@@ -264,6 +264,17 @@ def test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced(ve
     assert d.end(who, version=PLAIN).error_code == FENCED
 
 
+def test_a_transaction_begun_under_a_clock_that_was_ahead_times_out_all_the_same() -> None:
+    d = Desk(abort_interval_ms=1_000)
+    d.add(d.begin(timeout_ms=5_000))
+    d.transaction().start_ms += 3_600_000
+    for _ in range(6):
+        d.advance(1_000)
+    assert d.state() is State.ONGOING
+    d.advance(1_000)
+    assert d.state() is State.PREPARE_ABORT
+
+
 def test_the_look_for_late_transactions_goes_on_and_takes_many() -> None:
     d = Desk(abort_interval_ms=1_000)
     for number in range(250):
