@@ -13,15 +13,15 @@ from contextlib import suppress
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.formats import RecordWriter
-from barnabas.cli.last_records import last_records
 from barnabas.cli.output import note
-from barnabas.cli.positions import Anchor, Start, clamp
 from barnabas.cli.progress import ProgressBar
 from barnabas.client.consumer.blocking import Consumer
+from barnabas.client.consumer.last_records import last_records
 from barnabas.client.consumer.records import Batch
 from barnabas.client.consumer.running import RebalanceListener
 from barnabas.client.consumer.subscription_state import CommitRefused
 from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.positions import Anchor, Start, clamp
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.records.record import Record
 

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.positions import Anchor, Start, beyond_the_end, clamp, option_position
+from barnabas.cli.positions import beyond_the_end, option_position
 from barnabas.cli.properties_file import read_text
 from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.positions import Anchor, Start, clamp
 from barnabas.serialization.csv_ import Row, RowReader, title_rows
 from barnabas.serialization.text import TextError
 

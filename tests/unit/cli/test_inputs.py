@@ -16,7 +16,7 @@ from barnabas.cli.formats import (
 from barnabas.cli.inputs import CsvInput, ExactInput, LineInput
 from barnabas.cli.logs import HumanFormatter, JsonFormatter
 from barnabas.cli.output import table
-from barnabas.cli.positions import parse_start
+from barnabas.client.positions import parse_start
 from barnabas.records.record import Record
 
 LIMIT = 1000

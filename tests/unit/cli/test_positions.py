@@ -6,7 +6,7 @@ from datetime import datetime
 
 import pytest
 
-from barnabas.cli.positions import Anchor, Start, clamp, parse_start
+from barnabas.client.positions import Anchor, Start, clamp, parse_start
 
 
 @pytest.mark.parametrize(

@@ -11,10 +11,9 @@ from barnabas.cli.client_settings import client_settings
 from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.explain import says
-from barnabas.cli.last_records import last_records
 from barnabas.cli.options import bootstrap_option, examples, filled, output_option
 from barnabas.cli.output import counted, emit, note, table
-from barnabas.cli.positions import Anchor, in_the_future
+from barnabas.cli.positions import in_the_future
 from barnabas.cli.resets import (
     Change,
     Reset,
@@ -30,7 +29,9 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.groups import GroupDescription, GroupMember
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
+from barnabas.client.consumer.last_records import last_records
 from barnabas.client.fetching.core import TopicPartition
+from barnabas.client.positions import Anchor
 from barnabas.wire.errors import ErrorCode
 
 _COMMIT_OFFSETS = ("consumer", "streams", "")

@@ -11,25 +11,19 @@ import click
 from barnabas.cli.client_settings import client_settings
 from barnabas.cli.exits import Failure
 from barnabas.cli.explain import explain
-from barnabas.cli.last_records import last_records
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import emit, note, table
-from barnabas.cli.positions import (
-    Anchor,
-    Start,
-    beyond_the_end,
-    clamp,
-    in_the_future,
-    option_position,
-)
+from barnabas.cli.positions import beyond_the_end, in_the_future, option_position
 from barnabas.cli.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.progress import Failure as Cause
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.cluster import Cluster
+from barnabas.client.consumer.last_records import last_records
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
+from barnabas.client.positions import Anchor, Start, clamp
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 ONLY_COMPACTED = (

@@ -1,0 +1,136 @@
+"""Infers column types from every JSON value of a topic.
+
+Values are checked against the types seen so far by a msgspec decoder, which is fast. Only a value
+that fails this check is walked in Python, to widen the types.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Annotated, Any, Final, TypeAlias
+
+import msgspec
+
+Type: TypeAlias = "str | list[Type] | dict[str, Type] | None"
+"""A DuckDB type name, a list of one element type, a struct, or None while only null was seen."""
+
+MAX_COLUMNS: Final = 1000
+_MAX_NESTED_FIELDS: Final = 100
+_MAX_DEPTH: Final = 5
+_INT64: Final = range(-(2**63), 2**63)
+_SCALARS: Final = {bool: "BOOLEAN", int: "BIGINT", float: "DOUBLE", str: "VARCHAR"}
+_CHECKS: Final[dict[str, Any]] = {
+    "BOOLEAN": bool,
+    "BIGINT": Annotated[int, msgspec.Meta(ge=_INT64[0], le=_INT64[-1])],
+    "DOUBLE": float,
+    "VARCHAR": str | float | bool,
+}
+
+
+class Schema:
+    """The fields of a topic's values, in the order of their first appearance."""
+
+    def __init__(self) -> None:
+        self.fields: dict[str, Type] = {}
+        self.truncated = False
+        """Whether there are more fields than `MAX_COLUMNS`."""
+        self._decode = self._decoder()
+
+    def misfits(self, values: Sequence[Any]) -> list[int]:
+        """Widen the types to hold `values`. Returns the indexes of those that are no JSON object."""
+        try:
+            deque(map(self._decode, values), maxlen=0)
+        except (ValueError, TypeError, RecursionError):
+            pass
+        else:
+            return []
+        others, widened = [], 0
+        for index, value in enumerate(values):
+            try:
+                self._decode(value)
+            except (ValueError, TypeError, RecursionError):
+                if not self._add(value):
+                    others.append(index)
+                    continue
+                widened += 1
+                if widened.bit_count() == 1:
+                    self._decode = self._decoder()
+        if widened > 1:
+            self._decode = self._decoder()
+        return others
+
+    def _add(self, value: bytes) -> bool:
+        try:
+            found = msgspec.json.decode(value)
+        except (ValueError, TypeError, RecursionError):
+            return False
+        if not isinstance(found, dict):
+            return False
+        for name, each in found.items():
+            if name in self.fields or len(self.fields) < MAX_COLUMNS:
+                self.fields[name] = _widen(self.fields.get(name), each, 1)
+            else:
+                self.truncated = True
+        return True
+
+    def _decoder(self) -> Any:
+        return msgspec.json.Decoder(_check(self.fields)).decode
+
+
+def _widen(known: Type, value: object, depth: int) -> Type:
+    if value is None or known == "JSON":
+        return known
+    if isinstance(value, dict):
+        fields = {} if known is None else known
+        if not isinstance(fields, dict) or depth > _MAX_DEPTH:
+            return "JSON"
+        for name, each in value.items():
+            fields[name] = _widen(fields.get(name), each, depth + 1)
+        return fields if len(fields) <= _MAX_NESTED_FIELDS else "JSON"
+    if isinstance(value, list):
+        element: Type = [None] if known is None else known
+        if not isinstance(element, list) or depth > _MAX_DEPTH:
+            return "JSON"
+        for each in value:
+            element[0] = _widen(element[0], each, depth + 1)
+        return element
+    name = "VARCHAR" if isinstance(value, int) and value not in _INT64 else _SCALARS[type(value)]
+    if known is None or known == name:
+        return name
+    if not isinstance(known, str):
+        return "JSON"
+    return "DOUBLE" if {known, name} == {"BIGINT", "DOUBLE"} else "VARCHAR"
+
+
+def _check(known: Type) -> Any:
+    """The msgspec type that accepts exactly what `known` can hold."""
+    if isinstance(known, dict):
+        # msgspec cannot name fields that need escapes; values with those are always walked.
+        names = [name for name in known if name.isprintable() and not {'"', "\\"} & set(name)]
+        return msgspec.defstruct(
+            "Value",
+            [(f"f{at}", _optional(known[name]), None) for at, name in enumerate(names)],
+            rename={f"f{at}": name for at, name in enumerate(names)},
+            forbid_unknown_fields=True,
+            gc=False,
+        )
+    if isinstance(known, list):
+        return list.__class_getitem__(_optional(known[0]))
+    return _CHECKS[str(known)]
+
+
+def _optional(known: Type) -> Any:
+    if known is None:
+        return None
+    return Any if known == "JSON" else _check(known) | None
+
+
+def structure(known: Type) -> Any:
+    """`known` as DuckDB's `json_transform` takes it."""
+    if isinstance(known, dict):
+        names = {name.lower() for name in known if name and "\0" not in name}
+        if not names or len(names) < len(known):  # a struct's names ignore case
+            return "JSON"
+        return {name: structure(each) for name, each in known.items()}
+    return [structure(known[0])] if isinstance(known, list) else known or "VARCHAR"

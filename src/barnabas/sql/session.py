@@ -1,0 +1,276 @@
+"""Runs queries: copies the topics that a query names to local spools, and gives them to DuckDB."""
+
+from __future__ import annotations
+
+import difflib
+import logging
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, Self
+
+import duckdb
+import pyarrow as pa
+
+from barnabas.client.admin.blocking import Admin
+from barnabas.client.consumer.blocking import Consumer
+from barnabas.client.consumer.ranges import offsets_at, read_ranges, reader_settings
+from barnabas.client.positions import Start, parse_start
+from barnabas.serialization.registry.any_format import AnyFormat
+from barnabas.serialization.registry.schemas import RegistryError
+from barnabas.sql import views
+from barnabas.sql.errors import NoFields, SqlError, UnknownTopic
+from barnabas.sql.inference import MAX_COLUMNS
+from barnabas.sql.spool import Spool
+
+Progress = Callable[[str, int, int], None]
+"""Called with a topic, how many of its offsets are read, and how many there are to read."""
+_MAX_SPOOLS: Final = 8
+_BATCH_ROWS: Final = 16_384
+_ADMIN_PREFIXES: Final = ("bootstrap.", "client.id", "security.", "ssl.", "sasl.", "default.api.")
+_log = logging.getLogger("barnabas.sql")
+
+
+@dataclass(frozen=True)
+class Result:
+    """The result of a query. Read it before the session's next query."""
+
+    reader: Any
+    """A `pyarrow.RecordBatchReader`."""
+    unparsed: dict[str, int]
+    """For each topic that has any, the number of values that did not parse."""
+    warnings: list[str]
+
+    def batches(self) -> Iterator[Any]:
+        """The rows as `pyarrow.RecordBatch`es. Raises `SqlError`."""
+        with _as_sql_error():
+            yield from self.reader
+
+    def table(self) -> Any:
+        """All rows as a `pyarrow.Table`. Raises `SqlError`."""
+        return pa.Table.from_batches(list(self.batches()), self.reader.schema)
+
+
+class Session:
+    """Queries over one cluster, for one thread. A repeated query fetches only new records."""
+
+    def __init__(
+        self,
+        settings: Mapping[str, object] | None = None,
+        /,
+        *,
+        schema_registry: str | None = None,
+        memory_limit: str = "256MB",
+        external_access: bool = True,
+        directory: str | None = None,
+        **options: object,
+    ) -> None:
+        """`settings` and `options` are a consumer's. `memory_limit` is DuckDB's, which spills to
+        `directory` beyond it. Without `external_access` queries reach no file and no network."""
+        given = {name.replace("_", "."): value for name, value in options.items()}
+        self._settings = reader_settings({**(settings or {}), **given})
+        self._registry = None if schema_registry is None else AnyFormat(schema_registry)
+        self._spools: dict[tuple[str, Start, Start], Spool] = {}
+        self._result = ExitStack()
+        with ExitStack() as stack:
+            scratch = tempfile.TemporaryDirectory(prefix="barnabas-sql-", dir=directory)
+            self._directory = Path(stack.enter_context(scratch))
+            self._db = stack.enter_context(_open(self._directory, memory_limit, external_access))
+            shared = {k: v for k, v in self._settings.items() if k.startswith(_ADMIN_PREFIXES)}
+            self._admin = stack.enter_context(Admin(shared))
+            self._consumer = stack.enter_context(Consumer(self._settings))
+            stack.callback(self._result.close)
+            self._stack = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Disconnect, and delete the local copies."""
+        self._stack.close()
+
+    def execute(
+        self,
+        sql: str,
+        *,
+        start: str | Start = "beginning",
+        until: str | Start = "end",
+        keep_unparsed: bool = False,
+        progress: Progress | None = None,
+    ) -> Result:
+        """Run one SELECT over the records from `start` up to `until`.
+
+        Raises `SqlError`, and the client's errors.
+        """
+        self._result.close()
+        bounds = _position(start), _position(until)
+        unparsed, warnings = {}, []
+        with _as_sql_error():
+            cursor = self._db.cursor()
+            self._result.callback(cursor.close)
+            topics = self._topics(views.table_names(cursor, sql))
+            for topic, topic_id in topics.items():
+                spool = self._refreshed(topic, topic_id, *bounds, progress)
+                cursor.register(f"tail of {topic}", spool.tail())
+                rows = views.stored_rows(spool, f"tail of {topic}")
+                view = views.view(spool, rows, sql, keep_unparsed=keep_unparsed)
+                cursor.execute(f"create temp view {views.identifier(topic)} as {view}").fetchall()
+                count, warning = _unparsed(cursor, spool, rows, kept=keep_unparsed)
+                if count:
+                    unparsed[topic] = count
+                    warnings.append(warning)
+                if spool.schema.truncated:
+                    warnings.append(
+                        f"{topic}: only the first {MAX_COLUMNS} fields are columns; "
+                        "read the others with _value->>'name'"
+                    )
+            for key in list(self._spools)[: -max(_MAX_SPOOLS, len(topics))]:
+                self._drop(key)
+            reader = self._run(cursor, sql, [self._spools[topic, *bounds] for topic in topics])
+            self._result.callback(reader.close)
+        return Result(reader, unparsed, warnings)
+
+    def _run(self, cursor: Any, sql: str, spools: list[Spool]) -> Any:
+        try:
+            return cursor.sql(sql).to_arrow_reader(_BATCH_ROWS)
+        except duckdb.BinderException as error:
+            for spool in spools:
+                if not spool.schema.fields:
+                    why = f" ({spool.reason})" if spool.reason else ""
+                    text = f"Topic {spool.topic} has no JSON records in this range{why}"
+                    raise NoFields(f"{text}, so it has no fields. {error}") from None
+            raise
+
+    def _topics(self, names: list[str]) -> dict[str, bytes]:
+        """The topic and its id for each table name. An exact match wins over one in another case."""
+        there = self._admin.list_topics(list_internal=True) if names else {}
+        found = {}
+        for name in names:
+            matches = [name] if name in there else [t for t in there if t.lower() == name.lower()]
+            if len(matches) != 1:
+                near = matches or difflib.get_close_matches(name, there, 1)
+                hint = f" Did you mean {views.identifier(near[0])}?" if near else ""
+                raise UnknownTopic(f"There is no topic {name}.{hint}")
+            found[matches[0]] = there[matches[0]].id
+        return found
+
+    def _refreshed(
+        self, topic: str, topic_id: bytes, start: Start, until: Start, progress: Progress | None
+    ) -> Spool:
+        consumer, key = self._consumer, (topic, start, until)
+        described = self._admin.describe_topics([topic])[topic]
+        names = [(topic, each.partition) for each in described.partitions]
+        firsts, ends = consumer.beginning_offsets(*names), consumer.end_offsets(*names)
+        starts = offsets_at(consumer, self._settings, start, firsts, ends)
+        stops = offsets_at(consumer, self._settings, until, firsts, ends)
+        spool = self._spools.get(key)
+        if spool is not None and (
+            spool.topic_id != topic_id
+            or any(at > stops.get(name, -1) for name, at in spool.positions.items())
+            or any(at > starts.get(name, -1) for name, at in spool.starts.items())
+        ):
+            self._drop(key)
+            spool = None
+        if spool is None:
+            directory = Path(tempfile.mkdtemp(dir=self._directory / "topics"))
+            spool = Spool(topic, topic_id, directory, self._registry)
+        self._spools.pop(key, None)
+        self._spools[key] = spool
+        spool.move_starts(starts)
+        begins = {name: max(at, spool.positions.get(name, 0)) for name, at in starts.items()}
+        done, total = 0, sum(max(0, stops[name] - at) for name, at in begins.items())
+        with closing(read_ranges(consumer, begins, stops)) as batches:
+            for batch in batches:
+                spool.append(batch)
+                spool.positions[topic, batch.partition] = batch.next_offset
+                done += len(batch)
+                if progress is not None:
+                    progress(topic, done, total)
+        spool.positions = stops
+        return spool
+
+    def _drop(self, key: tuple[str, Start, Start]) -> None:
+        shutil.rmtree(self._spools.pop(key).directory)
+
+
+def query(
+    sql: str,
+    settings: Mapping[str, object] | None = None,
+    /,
+    *,
+    start: str = "beginning",
+    until: str = "end",
+    keep_unparsed: bool = False,
+    **options: Any,
+) -> Any:
+    """The result of one query as a `pyarrow.Table`. Takes the arguments of `Session`.
+
+    Values that do not parse are reported as a warning of the logger `barnabas.sql`.
+    """
+    with Session(settings, **options) as session:
+        result = session.execute(sql, start=start, until=until, keep_unparsed=keep_unparsed)
+        for warning in result.warnings:
+            _log.warning("%s", warning)
+        return result.table()
+
+
+def _open(directory: Path, memory_limit: str, external_access: bool) -> Any:
+    (directory / "topics").mkdir()
+    settings = {
+        "memory_limit": views.literal(memory_limit),
+        "temp_directory": views.literal(directory / "spill"),
+        "TimeZone": "'UTC'",
+        "enable_external_file_cache": "false",
+        "python_enable_replacements": "false",
+    }
+    if not external_access:
+        settings |= {
+            "autoinstall_known_extensions": "false",
+            "autoload_known_extensions": "false",
+            "max_temp_directory_size": "'4GB'",
+            "allowed_directories": f"[{views.literal(directory / 'topics')}]",
+            "enable_external_access": "false",
+            "lock_configuration": "true",
+        }
+    with _as_sql_error():
+        db = duckdb.connect(":memory:")
+        for name, value in settings.items():
+            db.execute(f"set global {name} = {value}").fetchall()
+    return db
+
+
+def _unparsed(cursor: Any, spool: Spool, rows: str, *, kept: bool) -> tuple[int, str]:
+    if not spool.has_unparsed():
+        return 0, ""
+    count, last = cursor.execute(
+        f"select count(*), max((_partition, _offset)) from ({rows}) where _text is not null"
+    ).fetchall()[0]
+    if not count:
+        return 0, ""
+    what = "1 record is" if count == 1 else f"{count} records are"
+    effect = "only in _value" if kept else "left out"
+    place = f"partition {last[0]}, offset {last[1]}"
+    return count, f"{spool.topic}: {what} not JSON and {effect} (see {place}; {spool.reason})"
+
+
+def _position(given: str | Start) -> Start:
+    try:
+        return parse_start(given) if isinstance(given, str) else given
+    except ValueError as error:
+        raise SqlError(str(error)) from None
+
+
+@contextmanager
+def _as_sql_error() -> Iterator[None]:
+    try:
+        yield
+    except (duckdb.Error, pa.ArrowException, OSError, ImportError, RegistryError) as error:
+        raise SqlError(str(error)) from None
+    except RecursionError:
+        raise SqlError("The query is nested too deeply.") from None

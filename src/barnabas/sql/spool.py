@@ -1,0 +1,159 @@
+"""A local copy of a range of a topic: Parquet files, and the newest records in memory."""
+
+from __future__ import annotations
+
+import codecs
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from barnabas.client.consumer.last_records import Offsets
+from barnabas.client.consumer.records import Batch
+from barnabas.records.record import Headers
+from barnabas.serialization.base import Context
+from barnabas.serialization.registry.any_format import AnyFormat
+from barnabas.sql.inference import Schema
+
+_FILE_BYTES: Final = 16 << 20
+_MAX_CHUNKS: Final = 64
+_SCHEMA: Final = pa.schema(
+    {
+        "_key": pa.string(),
+        "_timestamp": pa.int64(),
+        "_partition": pa.int32(),
+        "_offset": pa.int64(),
+        "_headers": pa.map_(pa.string(), pa.string()),
+        "_json": pa.string(),
+        "_text": pa.string(),  # a value that did not parse
+    }
+)
+
+
+@dataclass
+class _File:
+    path: Path
+    ends: Offsets
+    unparsed: int
+
+
+@dataclass
+class Spool:
+    """The records of `topic` from `starts` up to `positions`."""
+
+    topic: str
+    topic_id: bytes
+    directory: Path
+    registry: AnyFormat | None
+    schema: Schema = field(default_factory=Schema)
+    starts: Offsets = field(default_factory=dict)
+    positions: Offsets = field(default_factory=dict)
+    files: list[_File] = field(default_factory=list)
+    reason: str = ""
+    """Why the last unparsed value did not parse."""
+    _chunks: list[Any] = field(default_factory=list)
+    _ends: Offsets = field(default_factory=dict)
+    _bytes: int = 0
+    _written: int = 0
+
+    def append(self, batch: Batch) -> None:
+        """Add the next records of a partition."""
+        count = len(batch)
+        values, texts = self._values(batch)
+        offsets, timestamps, _, _ = batch.buffers()
+        columns = [
+            _strings(batch.keys),
+            pa.Array.from_buffers(pa.int64(), count, [None, pa.py_buffer(timestamps)]),
+            pa.repeat(pa.scalar(batch.partition, pa.int32()), count),
+            pa.Array.from_buffers(pa.int64(), count, [None, pa.py_buffer(offsets)]),
+            _headers(batch.headers),
+            pa.array(values, pa.binary()).view(pa.string()),
+            _strings(texts) if texts else pa.nulls(count, pa.string()),
+        ]
+        chunk = pa.RecordBatch.from_arrays(columns, schema=_SCHEMA)
+        self._chunks.append(chunk)
+        self._bytes += chunk.nbytes
+        self._ends[self.topic, batch.partition] = batch.next_offset
+        if self._bytes >= _FILE_BYTES:
+            self._flush()
+        elif len(self._chunks) > _MAX_CHUNKS:
+            self._chunks = self.tail().combine_chunks().to_batches()
+
+    def tail(self) -> Any:
+        """The records that are not in a file, as an Arrow table."""
+        return pa.Table.from_batches(self._chunks, _SCHEMA)
+
+    def has_unparsed(self) -> bool:
+        """Whether any stored value did not parse."""
+        return any(file.unparsed for file in self.files) or bool(_unparsed(self.tail()))
+
+    def move_starts(self, starts: Offsets) -> None:
+        """Delete the files that hold only records before `starts`."""
+        self.starts = starts
+        for file in list(self.files):
+            if all(end <= starts[name] for name, end in file.ends.items()):
+                self.files.remove(file)
+                file.path.unlink()
+
+    def _flush(self) -> None:
+        table, path = self.tail(), self.directory / f"{self._written}.parquet"
+        pq.write_table(table, path, compression="lz4", use_dictionary=False, write_statistics=False)
+        self.files.append(_File(path, self._ends, _unparsed(table)))
+        self._chunks, self._ends, self._bytes = [], {}, 0
+        self._written += 1
+
+    def _values(self, batch: Batch) -> tuple[list[bytes | None], list[bytes | None]]:
+        """The values as JSON objects, and those that do not parse (empty if all do)."""
+        values = batch.values
+        misfits = [at for at in self.schema.misfits(values) if values[at] is not None]
+        if not misfits:
+            return values, []
+        values = list(values)
+        texts: list[bytes | None] = [None] * len(values)
+        for at in misfits:
+            try:
+                values[at] = self._as_object(values[at] or b"", batch.headers[at])
+            except (ValueError, RecursionError) as error:
+                values[at], texts[at] = None, values[at]
+                self.reason = str(error)
+        converted = [at for at in misfits if texts[at] is None]
+        for index in self.schema.misfits([values[at] for at in converted]):
+            at = converted[index]
+            values[at], texts[at] = None, batch.values[at]
+        return values, texts
+
+    def _as_object(self, value: bytes, headers: Headers) -> bytes:
+        if value[:1] in (b"\0", b"\1") or "__value_schema_id" in dict(headers):
+            if self.registry is None:
+                raise ValueError("binary data; if it has a schema, give the schema registry's URL")
+            value = self.registry.json(value, Context(self.topic, "value", headers))
+        value = value.removeprefix(codecs.BOM_UTF8)
+        return value if isinstance(msgspec.json.decode(value), dict) else b'{"value":%b}' % value
+
+
+def _unparsed(table: Any) -> int:
+    return int(pc.count(table["_text"]).as_py())
+
+
+def _text(data: bytes | None) -> str | None:
+    return None if data is None else data.decode("utf-8", "backslashreplace")
+
+
+def _strings(column: list[bytes | None]) -> Any:
+    try:
+        return pa.array(column, pa.binary()).cast(pa.string())
+    except pa.ArrowInvalid:
+        return pa.array(map(_text, column), pa.string())
+
+
+def _headers(headers: list[Headers]) -> Any:
+    """A map for each record. Of headers with the same name, the last wins."""
+    if not any(headers):
+        ends = pa.repeat(pa.scalar(0, pa.int32()), len(headers) + 1)
+        return pa.MapArray.from_arrays(ends, pa.array([], pa.string()), pa.array([], pa.string()))
+    maps = [[(name, _text(value)) for name, value in dict(each).items()] for each in headers]
+    return pa.array(maps, _SCHEMA.field("_headers").type)

@@ -1,0 +1,107 @@
+"""SQL text: which tables a query names, and the view that presents a spool as a table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any, Final
+
+from barnabas.sql.errors import SqlError
+from barnabas.sql.inference import structure
+from barnabas.sql.spool import Spool
+
+_METADATA: Final = {
+    "_key": "_key",
+    "_timestamp": "make_timestamptz(nullif(_timestamp, -1) * 1000)",
+    "_partition": "_partition",
+    "_offset": "_offset",
+    "_headers": "_headers",
+}
+_MAX_TIMESTAMP_MS: Final = 253_402_300_799_999  # the end of the year 9999
+
+
+def identifier(name: str) -> str:
+    """A quoted identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def literal(text: object) -> str:
+    """A string literal."""
+    return "'" + str(text).replace("'", "''") + "'"
+
+
+def table_names(connection: Any, sql: str) -> list[str]:
+    """The tables that a query reads. Raises `SqlError` unless it is one SELECT."""
+    tree = json.loads(connection.execute("select json_serialize_sql(?)", [sql]).fetchall()[0][0])
+    if tree["error"] and tree["error_type"] != "not implemented":
+        raise SqlError(
+            f"{tree['error_message']}. Names with - or . and reserved words need double quotes: "
+            'select * from "my-topic"'
+        )
+    if tree["error"] or len(tree["statements"]) != 1:
+        raise SqlError("Give one SELECT, DESCRIBE or SUMMARIZE statement.")
+    return list(dict.fromkeys(_tables(tree, frozenset())))
+
+
+def _tables(node: Any, ctes: frozenset[str]) -> Iterator[str]:
+    if isinstance(node, list):
+        for each in node:
+            yield from _tables(each, ctes)
+    elif isinstance(node, dict):
+        if node.get("type") == "RECURSIVE_CTE_NODE":
+            ctes |= {node["cte_name"].lower()}
+        for entry in node.get("cte_map", {}).get("map", ()):
+            yield from _tables(entry["value"], ctes)
+            ctes |= {entry["key"].lower()}
+        if node.get("type") == "BASE_TABLE":
+            parts = [node[key] for key in ("catalog_name", "schema_name", "table_name")]
+            name = ".".join(filter(None, parts))
+            if name != node["table_name"]:
+                raise SqlError(f"A topic with a dot needs double quotes: {identifier(name)}")
+            if name.lower() not in ctes:
+                yield name
+        yield from _tables([each for key, each in node.items() if key != "cte_map"], ctes)
+
+
+def stored_rows(spool: Spool, tail: str) -> str:
+    """A query for the spool's records from its starts on. `tail` names the table in memory."""
+    source = f"select * from {identifier(tail)}"
+    if spool.files:
+        paths = ", ".join(literal(file.path) for file in spool.files)
+        files = f"select * from read_parquet([{paths}], hive_partitioning = false)"
+        source = f"{files} union all {source}"
+    starts = [start for _, start in sorted(spool.starts.items())]
+    condition = f"_offset >= {starts}[_partition + 1]" if any(starts) else "true"
+    return f"select * from ({source}) where {condition}"
+
+
+def view(spool: Spool, rows: str, sql: str, *, keep_unparsed: bool) -> str:
+    """A query that gives `rows` a column for each field.
+
+    Fields that `sql` mentions are extracted apart from the others, so that DuckDB skips the others
+    unless the query needs them.
+    """
+    text, taken = sql.lower(), {*_METADATA, "_value"}
+    groups: dict[str, dict[str, Any]] = {}
+    columns = []
+    for name, known in spool.schema.fields.items():
+        if not name or "\0" in name:
+            continue
+        column, copy = name, 0
+        while column.lower() in taken:
+            copy += 1
+            column = f"{name}_{copy}"
+        taken.add(column.lower())
+        group = f"{'used' if name.lower() in text else 'unused'}{copy}"
+        groups.setdefault(group, {})[name] = structure(known)
+        columns.append(f"struct_extract({group}, {literal(name)}) as {identifier(column)}")
+    columns += [f"{expression} as {name}" for name, expression in _METADATA.items()]
+    if keep_unparsed or "_value" in text:
+        columns.append("coalesce(_json, _text) as _value")
+    structs = "".join(
+        f", json_transform(_json, {literal(json.dumps(fields))}) as {group}"
+        for group, fields in groups.items()
+    )
+    stored = f"* replace (least(greatest(_timestamp, -1), {_MAX_TIMESTAMP_MS}) as _timestamp)"
+    condition = "" if keep_unparsed else " where _text is null"
+    return f"select {', '.join(columns)} from (select {stored}{structs} from ({rows}){condition})"

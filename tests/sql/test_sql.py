@@ -1,0 +1,147 @@
+"""SQL over topics, against a real node."""
+
+import json
+
+import pyarrow.parquet as pq
+import pytest
+from click.testing import CliRunner
+
+from barnabas.cli.commands.sql import command
+from barnabas.sql import NoFields, Session, SqlError, UnknownTopic, query, spool
+from barnabas.sync import Producer
+from barnabas.testing import Broker
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def session(broker):
+    with Session(bootstrap_servers=broker.bootstrap_servers) as opened:
+        yield opened
+
+
+def send(broker, topic, values, **options):
+    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+        for value in values:
+            raw = value if value is None or isinstance(value, bytes) else json.dumps(value).encode()
+            producer.send(topic, raw, **options)
+
+
+def rows(session, sql, **options):
+    return session.execute(sql, **options).table().to_pylist(maps_as_pydicts="strict")
+
+
+def test_fields_and_metadata_are_columns(broker):
+    send(
+        broker,
+        "meta",
+        [{"a": 1}],
+        key=b"\xffk",
+        timestamp_ms=5000,
+        headers=[("h", b"1"), ("h", b"2")],
+    )
+    table = query("from meta", bootstrap_servers=broker.bootstrap_servers)
+    (row,) = table.to_pylist(maps_as_pydicts="strict")
+    assert row.pop("_timestamp").timestamp() == 5
+    assert row == {"a": 1, "_key": "\\xffk", "_partition": 0, "_offset": 0, "_headers": {"h": "2"}}
+
+
+def test_late_fields_and_types_survive_files_and_refreshes(broker, session, monkeypatch):
+    monkeypatch.setattr(spool, "_FILE_BYTES", 1000)
+    send(broker, "late", [{"n": 1}] * 3000)
+    assert rows(session, "select sum(n) s from late") == [{"s": 3000}]
+    send(broker, "late", [{"n": 0.5, "new": {"x": [1]}}])
+    assert rows(session, "select sum(n) s, max(new.x[1]) x from late") == [{"s": 3000.5, "x": 1}]
+    assert rows(session, "select count(*) n from late", start="-10") == [{"n": 10}]
+    send(broker, "late", [{"n": 7}])
+    assert rows(session, "select count(*) n from late", start="-10") == [{"n": 10}]
+
+
+def test_awkward_fields_keep_their_values(broker, session):
+    first = {"a": 1, "A": 2, "_key": 3, 'it\'s "x"': 4, "m": 1, "big": 2**63, "o": {"k": 1, "K": 2}}
+    send(broker, "odd", [first, {"m": "x"}])
+    one, two = rows(session, "select * exclude (_timestamp) from odd order by _offset")
+    assert (one["a"], one["A_1"], one["_key_1"], one['it\'s "x"']) == (1, 2, 3, 4)
+    assert (one["m"], two["m"], one["big"]) == ("1", "x", str(2**63))
+    assert json.loads(one["o"]) == first["o"]
+
+
+def test_unparsed_values_are_counted(broker, session):
+    send(broker, "bad", [{"a": 1}, b"{oops", b"\xff", b"", None, b"42", b'\xef\xbb\xbf{"a": 2}'])
+    result = session.execute("select count(*) n, sum(a) a, sum(value) v from bad")
+    assert result.table().to_pylist() == [{"n": 4, "a": 3, "v": 42}]
+    assert result.unparsed == {"bad": 3}
+    assert "3 records are not JSON" in result.warnings[0]
+    kept = rows(session, "select _value from bad where _offset = 1", keep_unparsed=True)
+    assert kept == [{"_value": "{oops"}]
+
+
+def test_only_committed_records_count(broker, session):
+    with Producer(bootstrap_servers=broker.bootstrap_servers, transactional_id="t") as producer:
+        producer.init_transactions()
+        for n, end in enumerate([producer.commit_transaction, producer.abort_transaction, None]):
+            producer.begin_transaction()
+            producer.send("txn", b'{"n": %d}' % n).result()
+            if end:
+                end()
+        assert rows(session, "select n from txn") == [{"n": 0}]
+
+
+def test_bounds_joins_and_names(broker, session):
+    for n in range(5):
+        send(broker, "a.b-c", [{"n": n}], timestamp_ms=1000 * n)
+    sql = 'with t as (from "a.b-c") select list(n order by n) l from t join "a.b-c" using (n)'
+    assert rows(session, sql, start="@1000", until="3") == [{"l": [1, 2]}]
+    with pytest.raises(UnknownTopic, match=r'Did you mean "a\.b-c"'):
+        session.execute('from "a.b-d"')
+    with pytest.raises(SqlError, match="double quotes"):
+        session.execute("from a.b")
+
+
+def test_a_recreated_topic_is_read_again(broker, session):
+    send(broker, "again", [{"n": 1}])
+    assert rows(session, "select n from again") == [{"n": 1}]
+    broker.delete_topic("again")
+    broker.create_topic("again", 1)
+    with pytest.raises(NoFields):
+        session.execute("select n from again")
+    send(broker, "again", [{"n": 2}])
+    assert rows(session, "select n from again") == [{"n": 2}]
+
+
+def test_without_external_access_files_are_refused(broker, tmp_path, monkeypatch):
+    monkeypatch.setattr(spool, "_FILE_BYTES", 1)
+    send(broker, "closed", [{"n": 1}])
+    (tmp_path / "a.csv").write_text("a\n1\n")
+    with Session(bootstrap_servers=broker.bootstrap_servers, external_access=False) as closed:
+        assert rows(closed, "select n from closed") == [{"n": 1}]
+        for sql in (
+            f"from read_csv('{tmp_path}/a.csv')",
+            f"from glob('{tmp_path}/*')",
+            f"from read_text('http://{broker.bootstrap_servers}/')",
+            f"copy (select 1) to '{tmp_path}/b.csv'",
+            "set enable_external_access = true",
+            "select 1; select 2",
+        ):
+            with pytest.raises(SqlError, match=r"Permission|Give one SELECT"):
+                rows(closed, sql)
+
+
+def test_the_command_writes_each_format(broker, tmp_path):
+    send(broker, "orders", [{"country": "=1+1", "amount": -2}, {"country": "=1+1", "amount": -3}])
+
+    def run(*options):
+        sql = "select country, sum(amount) as total from orders group by 1"
+        given = [sql, "-b", broker.bootstrap_servers, *options]
+        return CliRunner().invoke(command, given, catch_exceptions=False).stdout
+
+    expected = [{"country": "=1+1", "total": -5}]
+    assert json.loads(run("-o", "json")) == expected
+    assert run("-o", "csv").split() == ["country,total", "'=1+1,-5"]
+    assert run().split() == ["country", "total", "=1+1", "-5"]
+    run("--file", str(tmp_path / "out.parquet"))
+    assert pq.read_table(tmp_path / "out.parquet").to_pylist() == expected
