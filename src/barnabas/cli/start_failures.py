@@ -7,6 +7,7 @@ import errno
 from barnabas.cli.exits import Exit, Failure
 from barnabas.config.broker import BrokerConfig
 from barnabas.config.values import ConfigError
+from barnabas.host.zookeeper import ZooKeeperError
 from barnabas.log.directory import BadDirectory
 from barnabas.metadata.errors import MetadataError
 from barnabas.server.network.errors import CannotListen
@@ -31,7 +32,7 @@ def cannot_start(error: Exception, config: BrokerConfig) -> Exception:
     if isinstance(error, OSError):
         place = f" {error.filename}" if error.filename else f" in {directories}"
         return Failure(f"Cannot start: {error.strerror}{place}.", Exit.CANNOT_START)
-    if isinstance(error, BadDirectory | ConfigError | KafkaError | MetadataError):
+    if isinstance(error, BadDirectory | ConfigError | KafkaError | MetadataError | ZooKeeperError):
         return Failure(f"Cannot start: {error}", Exit.CANNOT_START)
     return error
 

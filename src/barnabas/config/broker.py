@@ -10,6 +10,7 @@ from .checks import problems, start_problems
 from .endpoints import Endpoint, parse_endpoints, protocol_map
 from .keys import ConfigKey
 from .values import ConfigError, Value, default, host_port, listen_address, read, voter
+from .zookeeper import ZooKeeperSettings, uses_zookeeper, with_broker_defaults, zookeeper_settings
 
 _REQUIRED = tuple(key.name for key in definitions.BROKER.values() if key.required)
 _MINUTE_MS = 60_000
@@ -36,6 +37,7 @@ class BrokerConfig:
         "process_roles",
         "protocols",
         "static",
+        "zookeeper",
     )
 
     def __init__(
@@ -50,12 +52,17 @@ class BrokerConfig:
         self.cluster = cluster
         self.broker = broker
         originals = dict(static)
+        #: None on Raft.
+        self.zookeeper: ZooKeeperSettings | None = None
+        if uses_zookeeper(static):
+            originals = with_broker_defaults(static)
+            self.zookeeper = zookeeper_settings(static)
         dynamic.override(originals, cluster)
         dynamic.override(originals, broker)
         if cluster or broker:
             dynamic.clamp(originals)
         self.originals: Mapping[str, str] = originals
-        self._values: dict[str, Value] = _read_all(originals)
+        self._values: dict[str, Value] = _read_all(originals, () if self.zookeeper else _REQUIRED)
         self.node_id: int = self.get_int("node.id")
         self.process_roles: frozenset[str] = frozenset(self.get_list("process.roles"))
         self.controller_listener_names: tuple[str, ...] = tuple(
@@ -309,7 +316,7 @@ class BrokerConfig:
         return otherwise if value is None else value
 
 
-def _read_all(originals: Mapping[str, str]) -> dict[str, Value]:
+def _read_all(originals: Mapping[str, str], required: tuple[str, ...]) -> dict[str, Value]:
     """The typed values of all known configs that are set.
 
     Raises:
@@ -325,7 +332,7 @@ def _read_all(originals: Mapping[str, str]) -> dict[str, Value]:
             values[name] = read(key, text)
         except ConfigError as error:
             errors.append(f"{error}".replace(key.name, name, 1))
-    errors += [f"{name} is missing." for name in _REQUIRED if name not in originals]
+    errors += [f"{name} is missing." for name in required if name not in originals]
     if errors:
         raise ConfigError(*errors)
     return values

@@ -71,6 +71,8 @@ def start_problems(config: BrokerConfig) -> list[str]:
 def _ids_and_quorum(config: BrokerConfig) -> Iterator[str]:
     if config.is_set("broker.id") and config.get_int("broker.id") != config.node_id:
         yield "node.id and broker.id must be the same number."
+    if config.zookeeper is not None:
+        return
     voters = {voter(entry)[0] for entry in config.get_list("controller.quorum.voters")}
     if not voters and not config.get_list("controller.quorum.bootstrap.servers"):
         yield (

@@ -16,11 +16,13 @@ def cluster_properties(
     voters: Mapping[int, tuple[str, int]],
     *,
     brokers: int,
+    zookeeper: str | None = None,
 ) -> dict[str, str]:
     """The properties of one node under static `voters`, but for its directories.
 
     It is a broker if it has a `port`, and a controller if it is a voter. Topics get three replicas
-    of which two must be in sync, as far as the cluster has `brokers`.
+    of which two must be in sync, as far as the cluster has `brokers`. With `zookeeper`, a value of
+    `zookeeper.connect`, there are no voters.
     """
     roles, listeners = [], []
     if port is not None:
@@ -31,12 +33,17 @@ def cluster_properties(
         listeners.append(f"CONTROLLER://{_address(*voters[node_id])}")
     replicas = min(brokers, REPLICAS)
     in_sync = max(1, replicas - 1)
-    return {
+    place = {
         "process.roles": ",".join(roles),
         "node.id": str(node_id),
-        "listeners": ",".join(listeners),
         "controller.listener.names": "CONTROLLER",
         "controller.quorum.voters": ",".join(f"{n}@{_address(*at)}" for n, at in voters.items()),
+    }
+    if zookeeper is not None:
+        place = {"broker.id": str(node_id), "zookeeper.connect": zookeeper}
+    return {
+        **place,
+        "listeners": ",".join(listeners),
         "default.replication.factor": str(replicas),
         "min.insync.replicas": str(in_sync),
         "offsets.topic.replication.factor": str(replicas),

@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias, cast
 
 from barnabas.quotas.addresses import canonical_address
 
-from . import definitions, dynamic, listener_security, own, support_table
+from . import definitions, dynamic, listener_security, own, support_table, zookeeper
 from .broker import BrokerConfig
 from .checks import connection_overrides
 from .listener_security import AUTHORIZERS
@@ -190,6 +190,8 @@ def check(properties: Mapping[str, str]) -> Report:
         warned = _sentence(_WARNED, name, text)
         if warned is not None:
             warnings.append(warned)
+        if name in zookeeper.NAMES and zookeeper.uses_zookeeper(properties):
+            continue
         if dynamic.key_of(name) is None:
             (errors if name.startswith(own.PREFIX) else warnings).extend(_unknown(name))
     if config is not None:

@@ -87,15 +87,19 @@ def activation_records(
     return [[AbortTransactionRecord(reason=FAILOVER)]]
 
 
-def _first_activation(
-    bootstrap: Sequence[Message], default_min_isr: int, open_transaction: bool
-) -> list[list[Message]]:
+def with_cluster_min_isr(bootstrap: Sequence[Message], default_min_isr: int) -> list[Message]:
+    """Eligible leaders need one min.insync.replicas for the whole cluster (KIP-966)."""
     records = list(bootstrap)
-    if any(
+    needed = any(
         isinstance(r, FeatureLevelRecord) and r.name == ELR_VERSION and r.feature_level > 0
         for r in bootstrap
-    ):
-        # Eligible leaders need one min.insync.replicas for the whole cluster (KIP-966).
+    )
+    present = any(
+        isinstance(r, ConfigRecord)
+        and (r.resource_type, r.resource_name, r.name) == (BROKER, "", MIN_INSYNC_REPLICAS)
+        for r in bootstrap
+    )
+    if needed and not present:
         records.append(
             ConfigRecord(
                 resource_type=BROKER,
@@ -104,6 +108,13 @@ def _first_activation(
                 value=str(default_min_isr),
             )
         )
+    return records
+
+
+def _first_activation(
+    bootstrap: Sequence[Message], default_min_isr: int, open_transaction: bool
+) -> list[list[Message]]:
+    records = with_cluster_min_isr(bootstrap, default_min_isr)
     if _metadata_version(bootstrap) < MV_TRANSACTIONS:
         if open_transaction:
             raise MetadataError("a transaction is open at a metadata.version without transactions")

@@ -54,6 +54,26 @@ class MetadataStore(Protocol):
     def high_watermark(self) -> int:
         """The end of what this node knows to be committed."""
 
+    @property
+    def end_offset(self) -> int:
+        """The end of what this node has, committed or not."""
+
+    @property
+    def leader_id(self) -> int:
+        """The elected controller, which may not be active yet; -1 when none is known."""
+
+    @property
+    def leader_epoch(self) -> int:
+        """The epoch of that election."""
+
+    @property
+    def state(self) -> str:
+        """This node's role in the store, in a word."""
+
+    @property
+    def kraft_version(self) -> int:
+        """The finalised kraft.version; 0 where there is no quorum."""
+
     def subscribe(self, publisher: Publisher) -> None:
         """Publish each committed change, in order, before the request that caused it is answered.
 

@@ -43,7 +43,7 @@ from barnabas.wire.uuids import to_hyphenated
 
 if TYPE_CHECKING:
     from barnabas.log.directory import LogDirectory
-    from barnabas.replication.metadata_log import MetadataLog
+    from barnabas.replication.store import MetadataStore
     from barnabas.server.network.connection import Connection
     from barnabas.server.requests.request import Request
 
@@ -71,7 +71,7 @@ class Broker:
         self,
         replica_manager: ReplicaManager,
         ports: Ports,
-        metadata: MetadataLog,
+        metadata: MetadataStore,
         settings: ControllerSettings,
         authorizer: Authorizer,
         quotas: Quotas,
@@ -142,7 +142,7 @@ class Broker:
         config, metadata, ports = self.config, self.metadata, self.ports
         #: The epoch of this process' registration as a broker; -1 before, and without that role.
         self.broker_epoch = -1
-        self.has_controller_role = "controller" in config.process_roles
+        self.has_controller_role = bool(config.zookeeper) or "controller" in config.process_roles
         #: Whether this node was the only voter when it started.
         self.sole_voter = metadata.active
         self.connector = Connector(ports, config)

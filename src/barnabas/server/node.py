@@ -22,7 +22,7 @@ from barnabas.metadata.controller.decision import ControllerSettings
 from barnabas.ports import Ports, Timer
 from barnabas.raft.types import Endpoint as VoterEndpoint
 from barnabas.replication.kraft import make_kraft
-from barnabas.replication.metadata_log import MetadataLog
+from barnabas.replication.store import MetadataStore
 from barnabas.security.authorizer import Authorizer
 from barnabas.server.broker import Broker
 from barnabas.server.controller import restart
@@ -53,6 +53,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from barnabas.server.monitoring.monitor import Monitor
+    from barnabas.server.zookeeper_mode import ZooKeeperMode
 
 log = logging.getLogger("barnabas.server")
 
@@ -90,7 +91,9 @@ class Node:
         self._directories: Directories | None = None
         self._maintenance: LogMaintenance | None = None
         self._cleaner: LogCleaner | None = None
-        self._metadata: MetadataLog | None = None
+        self._metadata: MetadataStore | None = None
+        self._zookeeper: ZooKeeperMode | None = None
+        self._incarnation_id = b""
         self._broker: Broker | None = None
         self._manager: LogManager
         self._lifecycle: Lifecycle | None = None
@@ -138,6 +141,8 @@ class Node:
         """Whether its start has reached the steps that depend on other nodes."""
         broker = self._broker
         starting = self.stage is Stage.STARTING
+        if starting and self._zookeeper is not None and not self._wanted_cluster_id:
+            return True
         return (
             starting and broker is not None and not (broker.sole_voter and broker.metadata.active)
         )
@@ -148,7 +153,7 @@ class Node:
         return [] if self._listeners is None else self._listeners.opened
 
     @property
-    def metadata(self) -> MetadataLog | None:
+    def metadata(self) -> MetadataStore | None:
         """The metadata log, once it is read."""
         return self._metadata if self._broker is not None else None
 
@@ -195,11 +200,14 @@ class Node:
 
     async def _start(self) -> None:
         await self._open_monitor()
+        if self.config.zookeeper is not None:
+            await self._find_cluster()
         await self._open_directories()
         broker = await self._open_store()
         metadata, roles = broker.metadata, self.config.process_roles
+        self._incarnation_id = self._ports.random.bytes(16)
         lifecycle = self._lifecycle = Lifecycle(
-            broker, self._ports.random.bytes(16), self._cordoned, self._fail
+            broker, self._incarnation_id, self._cordoned, self._fail
         )
         # The controller's listeners come first: the voters need each other to elect a leader.
         listeners = self._listeners = SocketServer(
@@ -225,6 +233,15 @@ class Node:
         self._space = DiskSpace(self._opened.all, self._ports.clock, self._ports.executor)
         self._space.start()
 
+    async def _find_cluster(self) -> None:
+        """Ask ZooKeeper which cluster this is, before the directories are touched."""
+        from barnabas.server.zookeeper_mode import ZooKeeperMode
+
+        wanted, self._wanted_cluster_id = self._wanted_cluster_id, None
+        mode = ZooKeeperMode(self.config, self._ports, self._fail)
+        self._zookeeper, self._metadata = mode, mode.store
+        self._wanted_cluster_id = await mode.cluster_id(wanted)
+
     async def _open_store(self) -> Broker:
         """Load the logs' directories, open the metadata store, and make the services over both."""
         ports, config, home = self._ports, self.config, self._opened.metadata
@@ -236,7 +253,7 @@ class Node:
             raise home.offline
         assert home.meta is not None
         assert home.meta.directory_id is not None
-        metadata = self._metadata = make_kraft(
+        metadata = self._metadata = self._metadata or make_kraft(
             config,
             ports,
             log_directory=home.path,
@@ -273,8 +290,11 @@ class Node:
         await listeners.open()
         used, logs, run = manager.live, self._opened.logs, self._ports.executor.run
         synced_epoch = await run(lambda: restart.read_synced_epoch(logs))
+        endpoints = listeners.advertised(self._hostname, controller=False)
+        if self._zookeeper is not None:
+            await self._zookeeper.join(broker, self._incarnation_id, _ids_of(used), endpoints)
         await lifecycle.register_broker(
-            listeners.advertised(self._hostname, controller=False),
+            endpoints,
             _ids_of(used),
             restart.claimed_epoch(self.config, broker.image, logs, manager.homes, synced_epoch),
         )
@@ -289,6 +309,8 @@ class Node:
         broker.replication.start()
         await lifecycle.unfence()
         listeners.serve()
+        if self._zookeeper is not None:
+            self._zookeeper.serve(broker)
         self._begin_upkeep(manager, broker.metadata)
 
     async def listen_beside(self, name: str, handlers: Broker) -> ListenerContext:
@@ -296,7 +318,7 @@ class Node:
         assert self._listeners is not None
         return await self._listeners.open_beside(name, handlers)
 
-    def _begin_upkeep(self, manager: LogManager, metadata: MetadataLog) -> None:
+    def _begin_upkeep(self, manager: LogManager, metadata: MetadataStore) -> None:
         """What a running node does of its own accord."""
         assert self._maintenance is not None
         self._maintenance.start()
@@ -431,7 +453,7 @@ class Node:
 
     def _directory_failed(self, home: LogDirectory, error: OSError) -> None:
         self._replica_manager.directory_failed(home.path)
-        if home.path == self._opened.metadata.path:
+        if home.path == self._opened.metadata.path and self._zookeeper is None:
             if self._metadata is not None:
                 self._metadata.fail(error)
         elif not self._manager.live:

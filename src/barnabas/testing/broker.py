@@ -24,6 +24,7 @@ from typing import Any, Literal, TypeVar, cast
 from barnabas.config import support
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.config.values import ConfigError
+from barnabas.config.zookeeper import uses_zookeeper
 from barnabas.host import OTHER_TIME, new_event_loop
 from barnabas.ports import Network
 from barnabas.server.monitoring.health import Stage
@@ -314,6 +315,12 @@ class Broker:
         properties = default_properties(data, host=HOST, port=self._port, controller_port=0)
         if "controller.quorum.voters" in self._overrides:
             del properties["controller.quorum.bootstrap.servers"]
+        if uses_zookeeper(self._overrides):
+            properties = {
+                "broker.id": self._overrides.get("node.id", "1"),
+                "listeners": f"PLAINTEXT://{HOST}:{self._port}",
+                "log.dirs": data,
+            }
         untimed = {} if self._watch is None else UNTIMED
         unsynced = IN_MEMORY if self._directory is None else {}
         return {**properties, **QUICK, **unsynced, **untimed, **self._overrides}

@@ -44,6 +44,7 @@ class Cluster:
     Topics get three replicas and `min.insync.replicas=2`, as far as there are nodes. `config`: Kafka's
     broker configs for every node. `directory`: where the data goes; without it, into memory.
     `controllers`: so many more nodes, with ids from 101, are the controllers and nothing else.
+    With `zookeeper.connect` in `config` the brokers run on that ZooKeeper, which you start.
 
     Use it as a context manager, plain or async, or call `start` and `close`. Methods block; from
     asyncio call those that wait through `asyncio.to_thread`.
@@ -69,6 +70,11 @@ class Cluster:
         #: The id of the cluster.
         self.cluster_id = _cluster_id(self._directory)
         voters = range(101, 101 + controllers) or range(1, min(nodes, MAX_VOTERS) + 1)
+        self._zookeeper = self._config.get("zookeeper.connect")
+        if self._zookeeper is not None:
+            if controllers:
+                raise ValueError("a cluster on ZooKeeper has no controllers of its own")
+            voters = range(0)
         self._voters = {node_id: (HOST, self._reserve(node_id)) for node_id in voters}
         try:
             for node_id in sorted({*range(1, nodes + 1), *voters}):
@@ -93,7 +99,12 @@ class Cluster:
         if is_broker:
             self._ports[node_id] = self._reserve(node_id)
         properties = cluster_properties(
-            node_id, HOST, self._ports.get(node_id), self._voters, brokers=self._size
+            node_id,
+            HOST,
+            self._ports.get(node_id),
+            self._voters,
+            brokers=self._size,
+            zookeeper=self._zookeeper,
         )
         member = self._members[node_id] = Broker(
             {**properties, **SMALL, **self._config, **own},
@@ -324,6 +335,8 @@ class Cluster:
             return sum(frozenset((node_id, other)) not in self._links.cut for other in others)
 
         running = self.running
+        if self._zookeeper is not None:
+            return [each for each in running if 2 * reaches(each, self._ports) > len(self._ports)]
         return [each for each in running if 2 * reaches(each, self._voters) > len(self._voters)]
 
     def _everywhere(self, holds: Callable[[MetadataImage], bool], what: str) -> None:

@@ -52,6 +52,7 @@ class LocalNode(NamedTuple):
         "barnabas cluster up --nodes 3",
         "barnabas cluster up --nodes 4   # later, on the same data: one more broker",
         "barnabas cluster up --data /tmp/cluster --port 19092 --override num.partitions=6",
+        "barnabas cluster up --zookeeper localhost:2181/kafka",
     ),
 )
 @click.option(
@@ -86,6 +87,11 @@ class LocalNode(NamedTuple):
     is_flag=True,
     help="TLS, logins and ACLs. Puts a CA and an admin user into --data, for good.",
 )
+@click.option(
+    "--zookeeper",
+    metavar="HOST:PORT[/CHROOT]",
+    help="Run on this ZooKeeper instead of Raft. Needs the extra `zookeeper`.",
+)
 def command(
     nodes: int | None,
     data: str,
@@ -93,6 +99,7 @@ def command(
     metrics_port: int | None,
     overrides: tuple[str, ...],
     secure: bool,
+    zookeeper: str | None,
 ) -> None:
     """Start a cluster on this machine, one process for each node.
 
@@ -103,7 +110,7 @@ def command(
     given = parse_pairs(overrides, "--override")
     try:
         root = Path(data).absolute()
-        cluster = _prepare(root, nodes, port, given)
+        cluster = _prepare(root, nodes, port, given, zookeeper)
         if secure or is_secured(root):
             cluster = _secure(cluster, root, given)
     except OSError as error:
@@ -114,7 +121,11 @@ def command(
 
 
 def _prepare(
-    root: Path, count: int | None, port: int | None, overrides: dict[str, str]
+    root: Path,
+    count: int | None,
+    port: int | None,
+    overrides: dict[str, str],
+    zookeeper: str | None = None,
 ) -> list[LocalNode]:
     """Read the files of the nodes that exist, write those of new ones, and format what is empty."""
     found: list[LocalNode] = []
@@ -127,6 +138,15 @@ def _prepare(
             Exit.USAGE,
             "Leave --nodes out, or choose another directory with --data.",
         )
+    if found:
+        former = found[0].config.static.get("zookeeper.connect")
+        if zookeeper not in (None, former):
+            raise Failure(
+                f"The cluster in {root} runs on {f'ZooKeeper at {former}' if former else 'Raft'}.",
+                Exit.USAGE,
+                "Leave --zookeeper out, or choose another directory with --data.",
+            )
+        zookeeper = former
     first = found[0].config.listeners[0].port if found else DEFAULT_PORT if port is None else port
     if found and port not in (None, 0, first):
         raise Failure(
@@ -139,11 +159,12 @@ def _prepare(
         raise Failure(f"{count} nodes need {2 * count} ports from {first} on.", Exit.USAGE)
     voters = {n: (HOST, ports[2 * n - 1]) for n in range(1, min(count, MAX_VOTERS) + 1)}
     voters = found[0].config.quorum_voters if found else voters
+    voters = voters if zookeeper is None else {}
     new = {}
     for node_id in range(len(found) + 1, count + 1):
         home = root / f"node-{node_id}"
         properties = cluster_properties(
-            node_id, HOST, ports[2 * node_id - 2], voters, brokers=count
+            node_id, HOST, ports[2 * node_id - 2], voters, brokers=count, zookeeper=zookeeper
         )
         new[home / FILE] = properties = {**properties, "log.dirs": str(home / "data")}
         found.append(_node(home / FILE, properties, overrides))
@@ -151,7 +172,8 @@ def _prepare(
         file.parent.mkdir(parents=True, exist_ok=True)
         lines = (f"{name}={_escaped(value)}\n" for name, value in properties.items())
         file.write_text("".join(lines), encoding="ascii")
-    _format(found)
+    if zookeeper is None:
+        _format(found)
     return found
 
 

@@ -47,11 +47,18 @@ def subscribed_topics(metadata: Iterable[bytes]) -> TopicSet | None:
     """
     topics: set[str] = set()
     for each in metadata:
-        if len(each) < _VERSION.size or _VERSION.unpack_from(each)[0] < 0:
+        found = topic_names(each)
+        if found is None:
             return None
-        try:
-            found = decode(ConsumerProtocolSubscription, 0, each, _VERSION.size)
-        except ProtocolError:
-            return None
-        topics.update(found.topics)
+        topics.update(found)
     return TopicSet(topics)
+
+
+def topic_names(metadata: bytes) -> list[str] | None:
+    """The topics of one member's subscription; None when it is none."""
+    if len(metadata) < _VERSION.size or _VERSION.unpack_from(metadata)[0] < 0:
+        return None
+    try:
+        return decode(ConsumerProtocolSubscription, 0, metadata, _VERSION.size).topics
+    except ProtocolError:
+        return None

@@ -118,10 +118,13 @@ class ControllerChannel:
                 finally:
                     if timer is not None:
                         timer.cancel()
+        needed = (
+            "the controllers must be running and reachable; `barnabas cluster quorum` shows them"
+        )
+        if self._connector.config.zookeeper is not None:
+            needed = "ZooKeeper's servers must be running and reachable"
         raise KafkaError(
-            ErrorCode.REQUEST_TIMED_OUT,
-            "No active controller answered. A majority of the controllers must be running and "
-            "reachable; `barnabas cluster quorum` shows them.",
+            ErrorCode.REQUEST_TIMED_OUT, f"No active controller answered. A majority of {needed}."
         )
 
     async def send_remote(self, request: Message, response: type[Response]) -> Response | None:

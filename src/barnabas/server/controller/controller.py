@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from barnabas.metadata.controller.broker_changes import fence_broker
 from barnabas.metadata.controller.decision import Deciding, Decision, free
 from barnabas.metadata.controller.heartbeat import heartbeat
 from barnabas.metadata.controller.producer_ids import allocate_producer_ids
@@ -61,6 +62,8 @@ class Controller:
         self.new_active_controllers = 0
         #: Elections that this controller has made, from outside the ISR and from the ELR.
         self.unclean_elections = self.elr_elections = 0
+        #: Whether a broker has a session with ZooKeeper. On Raft only heartbeats count.
+        self.has_session: Callable[[int], bool] = lambda _: True
         self._active_epoch = -1
         self._next_refusal_ms = 0
         self._timers: dict[str, Timer] = {}
@@ -130,6 +133,7 @@ class Controller:
     ) -> Decision[Message]:
         # The broker in this process sends no periodic heartbeats; its offset is the store's.
         self.sessions.applied(self._broker.node_id, self._store.image.provenance.offset)
+        request.want_fence |= not self.has_session(request.broker_id)
         decision = heartbeat(image, self._settings, self.sessions, request, self._now_ms())
         if decision.response.should_shut_down:
             self.sessions.end(request.broker_id)
@@ -252,6 +256,24 @@ class Controller:
                 log.warning(
                     "broker %d is fenced: no heartbeat for %d ms", fenced, sessions.timeout_ms
                 )
+
+    def fence_absent(self) -> None:
+        """Fence the brokers whose session with ZooKeeper has ended."""
+        for each in self._store.image.cluster.brokers.values() if self._store.active else ():
+            if not (each.fenced or self.has_session(each.id) or self._is_own(each.id, each.epoch)):
+                self._broker.spawn(self._fence_absent(each.id))
+
+    async def _fence_absent(self, broker_id: int) -> None:
+        def decide(image: MetadataImage) -> Decision[bool]:
+            found = image.cluster.brokers.get(broker_id)
+            if found is None or found.fenced or self.has_session(broker_id):
+                return Decision((), False)
+            self.sessions.end(broker_id)
+            return Decision(fence_broker(image, self._settings, broker_id), True, atomic=False)
+
+        with suppress(KafkaError):  # deposed meanwhile: the next controller looks for itself
+            if await self._submit(decide):
+                log.warning("broker %d is fenced: it has no session with ZooKeeper", broker_id)
 
     async def elect_unclean(self) -> None:
         """Give leaderless partitions a leader where their topic allows an unclean election."""

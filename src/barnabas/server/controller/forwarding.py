@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 from contextlib import suppress
 from struct import Struct
@@ -112,6 +113,11 @@ async def catch_up(broker: Broker) -> None:
     So a client that has created a topic finds it at the broker that it asked.
     """
     if broker.metadata.active:
+        return
+    if broker.config.zookeeper is not None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CATCH_UP_MS / 1000):
+                await broker.metadata.caught_up()
         return
     asked = quorum_messages.TopicData(
         METADATA_TOPIC, [quorum_messages.PartitionData(METADATA_PARTITION)]

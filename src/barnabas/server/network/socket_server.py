@@ -152,7 +152,11 @@ class SocketServer:
         controller = endpoint.name in config.controller_listener_names
         context = ListenerContext(
             endpoint.name,
-            build_table(handlers, controller=controller),
+            build_table(
+                handlers,
+                controller=controller,
+                inter_broker=endpoint.name == config.inter_broker_listener_name,
+            ),
             self._unsupported,
             controller=controller,
             principal=ANONYMOUS,

@@ -36,6 +36,10 @@ API_VERSIONS: Final = 18
 SLICES_AT_ONCE: Final = 4
 #: A larger answer is sent as several buffers.
 PIECE_BYTES: Final = 64 * 1024
+_RAFT_ONLY: Final = frozenset(
+    {"Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "DescribeQuorum", "FetchSnapshot"}
+    | {"AddRaftVoter", "RemoveRaftVoter", "UpdateRaftVoter", "ControllerRegistration"}
+)
 
 M = TypeVar("M", bound=Message)
 MessageHandler = Callable[
@@ -72,12 +76,21 @@ def encode_response(request: Request, message: Message, flexible: bool) -> bytea
     return out
 
 
-def build_table(broker: Broker, *, controller: bool) -> dict[tuple[int, int], Entry]:
-    """All versions of all APIs that a listener serves."""
+def build_table(
+    broker: Broker, *, controller: bool, inter_broker: bool = False
+) -> dict[tuple[int, int], Entry]:
+    """All versions of all APIs that a listener serves.
+
+    On ZooKeeper there is no controller listener: brokers reach the controller on the `inter_broker`
+    listener, as in Kafka 3.9.
+    """
     table: dict[tuple[int, int], Entry] = {}
     for key in sorted(RAW | DECODED):
         api = API[key]
-        if not (api.on_controller if controller else api.on_broker):
+        served = api.on_controller if controller else api.on_broker
+        if broker.config.zookeeper is not None:
+            served = (served or (inter_broker and api.on_controller)) and api.name not in _RAFT_ONLY
+        if not served:
             continue
         for version in range(api.min_version, api.max_version + 1):
             table[(key, version)] = lazy_entry(broker, api, version >= api.flexible)

@@ -26,6 +26,8 @@ from barnabas.wire.message import Message
 
 BOOTSTRAP_CHECKPOINT: Final = "bootstrap.checkpoint"
 METADATA_DIRECTORY: Final = "__cluster_metadata-0"
+#: In each log directory of a broker whose metadata is in ZooKeeper.
+ZOOKEEPER_MARKER: Final = "barnabas.zookeeper"
 
 
 def previous_epoch(logs: Sequence[LogDirectory]) -> int:
@@ -69,8 +71,11 @@ def open_directories(
     if metadata is None:
         metadata = LogDirectory(disk, config.metadata_log_dir)
     directories = Directories(logs, metadata, "")
-    for directory in directories.all:
-        refuse_zookeeper_directory(directory)
+    if config.zookeeper is not None:
+        directories.metadata = metadata = logs[0]
+    else:
+        for directory in directories.all:
+            refuse_zookeeper_directory(directory)
     try:
         for directory in directories.all:
             _try(directory, _lock, needed=directory is metadata)
@@ -78,7 +83,11 @@ def open_directories(
         directories.cluster_id = _format(config, directories, clock, random, cluster_id)
         _need_live(logs)
         metadata_path = f"{metadata.path}/{METADATA_DIRECTORY}"
-        if not disk.exists(metadata_path):
+        if config.zookeeper is not None:
+            for directory in logs:
+                if directory.offline is None:
+                    _try(directory, _mark_zookeeper, needed=directory is metadata)
+        elif not disk.exists(metadata_path):
             disk.make_dirs(metadata_path)
             disk.sync_dir(metadata.path)
     except BaseException:
@@ -162,7 +171,7 @@ def _format(
         )
     if not metas:
         for directory in usable:
-            _need_empty(directory)
+            need_empty(directory)
     cluster_id = clusters.pop() if clusters else wanted or uuids.to_text(new_id(random.bytes))
     for directory in usable:
         meta, needed = directory.meta, directory is metadata
@@ -191,7 +200,7 @@ def _is_whole_quorum(config: BrokerConfig) -> bool:
     return config.is_own_bootstrap_server
 
 
-def _need_empty(directory: LogDirectory) -> None:
+def need_empty(directory: LogDirectory) -> None:
     """Raises `BadDirectory`: to a new cluster its partitions would be strays."""
     for name in directory.disk.list_dir(directory.path):
         if name != METADATA_DIRECTORY and names.parse_partition(name) is not None:
@@ -202,7 +211,7 @@ def _need_empty(directory: LogDirectory) -> None:
 
 
 def refuse_zookeeper_directory(directory: LogDirectory) -> None:
-    """Raises `BadDirectory`, before anything is written, for a `meta.properties` of version 0.
+    """Raises `BadDirectory`, before anything is written, for a directory of a broker on ZooKeeper.
 
     The topics of such a directory are listed in ZooKeeper, so all its partitions would count as strays.
     """
@@ -210,18 +219,25 @@ def refuse_zookeeper_directory(directory: LogDirectory) -> None:
         data = read_file(
             directory.disk, f"{directory.path}/{names.META_PROPERTIES}", MAX_PROPERTIES_BYTES
         )
+        ours = directory.disk.exists(f"{directory.path}/{ZOOKEEPER_MARKER}")
     except (LogDamaged, OSError):
         return  # `read_meta` reports it
-    if (
+    if ours or (
         data
         and re.search(rb"(?m)^\s*broker\.id\s*=", data)
         and not re.search(rb"(?m)^\s*version\s*=\s*[1-9]", data)
     ):
         raise BadDirectory(
-            f"{directory.path} belongs to a Kafka broker that ran with ZooKeeper (meta.properties "
-            "version 0). Nothing in it was changed. Migrate that cluster to KRaft first, or choose "
-            "an empty directory."
+            f"{directory.path} belongs to a broker that ran with ZooKeeper. Nothing in it was "
+            "changed. Move that cluster with `barnabas zookeeper import`, or choose an empty "
+            "directory."
         )
+
+
+def _mark_zookeeper(directory: LogDirectory) -> None:
+    path = f"{directory.path}/{ZOOKEEPER_MARKER}"
+    if not directory.disk.exists(path):
+        replace_file(directory.disk, path, b"The metadata of this directory is in ZooKeeper.\n")
 
 
 def _lock(directory: LogDirectory) -> None:

@@ -9,6 +9,7 @@ from barnabas.metadata.image import MetadataImage
 from barnabas.metadata.image.configs import TOPIC
 from barnabas.metadata.image.partition import NO_LEADER
 from barnabas.replication.metadata_log import MetadataLog
+from barnabas.replication.store import MetadataStore
 from barnabas.server.broker import Broker
 from barnabas.server.controller.controller import Controller
 from barnabas.server.monitoring.metrics.exposition import gauge, head
@@ -16,8 +17,7 @@ from barnabas.server.monitoring.metrics.exposition import gauge, head
 MIN_ISR = "min.insync.replicas"
 
 
-def quorum(metadata: MetadataLog, now_ms: int) -> Iterator[str]:
-    """The KRaft quorum as this node sees it; `now_ms` is of the wall clock."""
+def _raft(metadata: MetadataLog) -> Iterator[str]:
     name = "kafka_server_raft_metrics"
     yield head(f"{name}_current_state_info", "gauge", "The state of this member, as a label.")
     yield f'{name}_current_state_info{{state="{metadata.state}"}} 1\n'
@@ -26,6 +26,12 @@ def quorum(metadata: MetadataLog, now_ms: int) -> Iterator[str]:
     yield gauge(f"{name}_high_watermark", "End of what is committed.", metadata.high_watermark)
     yield gauge(f"{name}_log_end_offset", "End of the metadata log.", metadata.end_offset)
     yield gauge(f"{name}_number_of_voters", "Voters of the quorum.", len(metadata.voters.voters))
+
+
+def quorum(metadata: MetadataStore, now_ms: int) -> Iterator[str]:
+    """The metadata store as this node sees it; `now_ms` is of the wall clock."""
+    if isinstance(metadata, MetadataLog):
+        yield from _raft(metadata)
     applied = metadata.image.provenance
     lag = max(0, now_ms - applied.timestamp_ms)
     name = "kafka_server_broker_metadata_metrics"

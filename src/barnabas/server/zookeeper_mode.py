@@ -1,0 +1,193 @@
+"""What a node does differently when it runs on ZooKeeper. Imported only then."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from barnabas.client.internode import Connector
+from barnabas.config.broker import BrokerConfig
+from barnabas.config.zookeeper import CONNECT, PASSWORD, USERNAME
+from barnabas.groups.classic.group import ClassicGroup
+from barnabas.groups.classic.subscriptions import CONSUMER, topic_names
+from barnabas.host.zookeeper import ZooKeeperError, open_client
+from barnabas.log.directory import BadDirectory, LogDirectory
+from barnabas.metadata.bootstrap import bootstrap_records, with_cluster_min_isr
+from barnabas.metadata.image import Endpoint
+from barnabas.ports import Ports
+from barnabas.server.controller.restart import read_synced_epoch
+from barnabas.server.controller.topics import made_when_used
+from barnabas.server.storage.directories import metadata_log_files, need_empty, new_id
+from barnabas.wire import uuids
+from barnabas.zookeeper import log as metadata_log
+from barnabas.zookeeper.copies import MemberCopies, Members
+from barnabas.zookeeper.store import ZooKeeperStore
+from barnabas.zookeeper.tree import Tree
+from barnabas.zookeeper.znodes import Identity
+
+if TYPE_CHECKING:
+    from barnabas.server.broker import Broker
+
+log = logging.getLogger("barnabas.zookeeper")
+
+
+class ZooKeeperMode:
+    """A node's session with ZooKeeper."""
+
+    def __init__(
+        self,
+        config: BrokerConfig,
+        ports: Ports,
+        on_failed: Callable[[str], None],
+    ) -> None:
+        settings = config.zookeeper
+        assert settings is not None
+        self._config = config
+        self._ports = ports
+        self._synced_epoch = -1
+        self._tree = Tree(open_client(settings), settings, ports.clock)
+        self.store = ZooKeeperStore(
+            self._tree,
+            Connector(ports, config),
+            config.get_int("metadata.log.max.record.bytes.between.snapshots"),
+            lambda error: on_failed(str(error) or repr(error)),
+        )
+
+    async def cluster_id(self, wanted: str | None) -> str:
+        """The id of the cluster in ZooKeeper; founds one if both it and the directories are empty.
+
+        Writes nothing to the directories. Raises ZooKeeperError and BadDirectory.
+        """
+        settings = self._tree.settings
+        formatted = await self._ports.executor.run(self._read_directories)
+        found = await self._tree.reach(partial(self._find_cluster, formatted, wanted))
+        if not settings.identified:
+            log.info(
+                "no login to ZooKeeper: whoever reaches it can read and change this cluster's "
+                "metadata, SCRAM keys included. Set %s and %s before the first start to prevent it.",
+                USERNAME,
+                PASSWORD,
+            )
+        return found
+
+    def _read_directories(self) -> list[LogDirectory]:
+        formatted = []
+        for path in self._config.log_dirs:
+            directory = LogDirectory(self._ports.disk, path)
+            try:
+                if not directory.disk.exists(path):
+                    continue
+                if metadata_log_files(directory):
+                    raise BadDirectory(
+                        f"{path} belongs to a cluster on Raft, and {CONNECT} is set. Nothing in it "
+                        "was changed. Start it with its Raft configuration."
+                    )
+                if directory.read_meta() is None:
+                    need_empty(directory)
+                else:
+                    formatted.append(directory)
+            except OSError:
+                continue  # it goes offline when the directories are opened
+        self._synced_epoch = read_synced_epoch(formatted)
+        return formatted
+
+    async def _find_cluster(self, formatted: Sequence[LogDirectory], wanted: str | None) -> str:
+        tree, address = self._tree, self._tree.settings.address
+        found = await metadata_log.read_cluster_id(tree)
+        if found is None and not formatted:
+            await self._found_cluster(wanted)
+            found = await metadata_log.read_cluster_id(tree)
+        if found is not None and await tree.get(metadata_log.HEAD) is None:
+            raise ZooKeeperError(
+                f"{address} holds a cluster of Apache Kafka, which Barnabas cannot join. Nothing "
+                "was changed. Stop it and run `barnabas zookeeper import`, or choose a new chroot."
+            )
+        for directory in formatted:
+            assert directory.meta is not None
+            if directory.meta.cluster_id != found:
+                raise ZooKeeperError(
+                    f"{directory.path} belongs to cluster {directory.meta.cluster_id}, and "
+                    f"{address} holds {f'cluster {found}' if found else 'no cluster'}. Nothing "
+                    f"was changed. Check the servers and the chroot in {CONNECT}."
+                )
+        # A broker epoch is an offset of the log.
+        if (await metadata_log.read_head(tree)).end_offset <= self._synced_epoch:
+            raise tree.lost("it is older than this broker's last start")
+        assert found is not None
+        return found
+
+    async def _found_cluster(self, wanted: str | None) -> None:
+        ports = self._ports
+        records = with_cluster_min_isr(
+            bootstrap_records(), self._config.get_int("min.insync.replicas")
+        )
+        log.info("%s holds no cluster yet: creating one", self._tree.settings.address)
+        await metadata_log.found_cluster(
+            self._tree,
+            wanted or uuids.to_text(new_id(ports.random.bytes)),
+            metadata_log.first_image(records, ports.clock.wall_ms()),
+            ports.random.bytes(8).hex(),
+        )
+
+    async def join(
+        self,
+        broker: Broker,
+        incarnation_id: bytes,
+        directories: Sequence[bytes],
+        endpoints: Sequence[Endpoint],
+    ) -> None:
+        """The listeners are open: announce the broker. Raises ZooKeeperError if its id is taken."""
+        store, config = self.store, broker.config
+        _need_imported_data(broker)
+        broker.controller_role.has_session = lambda broker_id: broker_id in store.live_brokers
+        store.on_brokers_change = broker.controller_role.fence_absent
+        store.on_controller_change(lambda _: broker.controller_role.fence_absent())
+        await store.join(
+            Identity(
+                config.node_id,
+                incarnation_id,
+                directories,
+                endpoints,
+                config.inter_broker_listener_name,
+                config.get_str_or_none("broker.rack"),
+            )
+        )
+
+    def serve(self, broker: Broker) -> None:
+        """The broker answers requests from now on."""
+        self.store.serving = True
+        broker.spawn(MemberCopies(self._tree, partial(_members, broker)).run())
+
+
+def _need_imported_data(broker: Broker) -> None:
+    """A first registration leaves the ISRs alone, so an imported broker must have its records."""
+    image, node_id = broker.image, broker.node_id
+    if node_id in image.cluster.brokers or any(d.partitions for d in broker.log_directories):
+        return
+    for topic in image.topics.by_id.values():
+        for index, partition in topic.partitions.items():
+            if node_id in partition.isr and not made_when_used(topic.name):
+                raise BadDirectory(
+                    f"Broker {node_id} was imported as an in-sync replica of {topic.name}-{index}, "
+                    "and its log directories are empty. Set log.dirs to the directories that it "
+                    "had, or start it with a new broker.id."
+                )
+
+
+async def _members(broker: Broker) -> Members:
+    coordinator = broker.coordinators.used_groups
+    shards = [] if coordinator is None else coordinator.runtime.shards
+    groups = [group for shard in shards for group in shard.state.groups.values() if group.members]
+    found: dict[str, dict[str, frozenset[str]]] = {}
+    async for group in broker.slices.each(groups, at_once=1):
+        if not isinstance(group, ClassicGroup):
+            found[group.group_id] = {name: each.names for name, each in group.members.items()}
+        elif group.protocol_type == CONSUMER:
+            found[group.group_id] = {
+                name: frozenset(topic_names(each.protocols[0].metadata) or ())
+                for name, each in group.members.items()
+                if each.protocols
+            }
+    return found

@@ -1,0 +1,94 @@
+"""A broker's ephemeral znodes: its entry in /brokers/ids, and /controller if it wins it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from barnabas.client.errors import ClientError
+from barnabas.client.internode import Connector, Refused
+from barnabas.host.zookeeper import Create, Delete, Operation, Reason, Rejected, SetData
+from barnabas.raft.types import Endpoint
+from barnabas.wire import uuids
+from barnabas.wire.errors import KafkaError
+from barnabas.zookeeper import znodes
+from barnabas.zookeeper.tree import Tree
+from barnabas.zookeeper.znodes import Identity
+
+CONTROLLER_CHECK_MS = 100
+
+
+async def register(tree: Tree, identity: Identity, *, restarting: bool) -> bool:
+    """Hold and watch this broker's znode. False while another process holds it.
+
+    A process that is `restarting` replaces a znode with its own directory ids: it has their locks,
+    so the znode's creator is dead, and its session need not be waited out.
+    """
+    path = f"{znodes.BROKER_IDS}/{identity.broker_id}"
+    while True:
+        found = await tree.get(path, watch=True)
+        stale: list[Operation] = []
+        if found is not None:
+            if found.owner == tree.client.session:
+                return True
+            own = znodes.own_part(found.data)
+            directories = own.get("directories", ()) if restarting else ()
+            if own.get("incarnation") != uuids.to_text(identity.incarnation_id) and not any(
+                uuids.to_text(each) in directories for each in identity.directories
+            ):
+                return False
+            stale = [Delete(path)]
+        body = znodes.broker_body(identity, tree.clock.wall_ms())
+        try:
+            await tree.multi(*stale, Create(path, body, ephemeral=True))
+        except Rejected as error:
+            if error.reason is Reason.NO_NODE:
+                await tree.ensure([znodes.BROKER_IDS])
+
+
+async def read_epoch(tree: Tree) -> tuple[int, int]:
+    """The controller epoch, and the version of its znode."""
+    found = await tree.need(znodes.CONTROLLER_EPOCH)
+    if not found.data.strip().isdigit():
+        raise tree.lost(f"{znodes.CONTROLLER_EPOCH} is damaged")
+    return int(found.data), found.version
+
+
+async def run_for_controller(tree: Tree, identity: Identity, replacing: int | None) -> None:
+    """Try to create /controller and raise the epoch, in one multi; /controller tells who won.
+
+    `replacing`: the epoch of a controller whose znode is still there and who is known not to act.
+    """
+    epoch, version = await read_epoch(tree)
+    if replacing not in (None, epoch):
+        found = await tree.get(znodes.CONTROLLER)
+        if found is None or znodes.controller_of(found.data).epoch != replacing:
+            return
+    body = znodes.controller_body(identity, epoch + 1, tree.clock.wall_ms())
+    with suppress(Rejected):
+        await tree.multi(
+            SetData(znodes.CONTROLLER_EPOCH, b"%d" % (epoch + 1), version),
+            *([] if replacing is None else [Delete(znodes.CONTROLLER)]),
+            Create(znodes.CONTROLLER, body, ephemeral=True),
+        )
+
+
+async def wait_for_death(connector: Connector, endpoint: Endpoint) -> None:
+    """Return when a port that has accepted a connection refuses one: its process is gone.
+
+    A mistake costs an election and nothing else, since the epoch fences the old controller.
+    """
+    peer = connector.peer(*endpoint, purpose="controller-watch")
+    accepted = False
+    try:
+        while True:
+            try:
+                await peer.connect()
+                accepted = True
+            except Refused:
+                if accepted:
+                    return
+            except (ClientError, KafkaError):
+                pass  # says nothing about the process; its session decides
+            await connector.ports.clock.sleep(CONTROLLER_CHECK_MS)
+    finally:
+        peer.close()
