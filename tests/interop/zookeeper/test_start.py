@@ -9,6 +9,7 @@ from kazoo.exceptions import NoAuthError
 
 from barnabas.host.zookeeper import ZooKeeperError
 from barnabas.log.directory import BadDirectory
+from barnabas.sync import Producer
 from barnabas.testing import Broker
 from tests.cluster.processes import barnabas, eventually
 from tests.interop.kafka import HOST, free_port
@@ -28,7 +29,8 @@ def test_the_wrong_zookeeper_stops_the_start_and_touches_nothing(ensemble, conne
     data, other, empty = tmp_path / "data", ensemble.new_chroot(), ensemble.new_chroot()
     with Broker({"zookeeper.connect": connect}, directory=data) as broker:
         broker.create_topic("orders")
-        barnabas("produce", "orders", "-b", broker.bootstrap_servers, input="kept\n")
+        with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+            producer.send("orders", b"kept")
         cluster_id = broker.cluster_id
     with Broker({"zookeeper.connect": other}) as broker:
         other_id = broker.cluster_id
