@@ -11,6 +11,7 @@ import socket
 import time
 
 from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
 
 from tests.interop.conftest import absent
 from tests.interop.kafka import HOST, REPOSITORY, START_SECONDS, Node, ToolError, free_port
@@ -91,6 +92,11 @@ class Ensemble:
         """A value of zookeeper.connect that nobody has used."""
         return f"{self.address}/apps/kafka-{next(_chroots)}"
 
+    def has(self, connect):
+        """Whether the chroot of `connect` exists."""
+        with shell(self.address) as client:
+            return client.exists(connect.removeprefix(self.address)) is not None
+
     @property
     def leader(self):
         self.wait()
@@ -139,8 +145,6 @@ def shell(connect, **options):
 
 def body(client, path):
     """The JSON in a znode; None if there is no such znode."""
-    from kazoo.exceptions import NoNodeError
-
     try:
         return json.loads(client.get(path)[0])
     except NoNodeError:

@@ -8,6 +8,8 @@ from functools import partial
 import pytest
 
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
+from barnabas.metadata.controller.decision import Decision
+from barnabas.metadata.record_types import ConfigRecord
 from barnabas.sync import Admin, Consumer
 from barnabas.testing import Broker, Cluster
 from barnabas.zookeeper import leadership
@@ -20,31 +22,29 @@ from tests.interop.zookeeper.servers import body, shell
 @pytest.mark.parametrize(
     "test",
     [
-        failover.test_leaders_move_without_a_session_timeout_when_a_process_dies,
-        failover.test_a_rolling_restart_hands_over_before_each_stop,
-        failover.test_a_node_that_is_cut_off_is_fenced_after_its_session_and_comes_back,
+        "test_leaders_move_without_a_session_timeout_when_a_process_dies",
+        "test_a_rolling_restart_hands_over_before_each_stop",
+        "test_a_node_that_is_cut_off_is_fenced_after_its_session_and_comes_back",
     ],
-    ids=lambda test: test.__name__,
 )
 def test_failover(test, connect, monkeypatch):
     def on_zookeeper(nodes, config):
         return Cluster(nodes, {**config, "zookeeper.connect": connect})
 
     monkeypatch.setattr(failover, "Cluster", on_zookeeper)
-    test()
+    getattr(failover, test)()
 
 
 @pytest.mark.parametrize(
     "test",
     [
-        administration.test_every_broker_forwards_and_then_knows_what_it_has_forwarded,
-        administration.test_rebalance_fills_a_new_broker_and_drains_an_old_one,
+        "test_every_broker_forwards",
+        "test_rebalance_fills_a_new_broker_and_drains_an_old_one",
     ],
-    ids=lambda test: test.__name__,
 )
 def test_administration(test, connect):
     with Cluster(3, {"zookeeper.connect": connect}) as cluster:
-        test(cluster)
+        getattr(administration, test)(cluster)
 
 
 def test_the_znodes_are_those_of_kafka(connect):
@@ -114,9 +114,6 @@ def test_a_change_beyond_a_megabyte_and_snapshots(connect, monkeypatch, tmp_path
             broker.create_topic(topic.name)
 
         async def change(node):
-            from barnabas.metadata.controller.decision import Decision
-            from barnabas.metadata.record_types import ConfigRecord
-
             records = [ConfigRecord(2, topic.name, name, value) for topic in topics]
             await node.broker.submit(lambda _: Decision(records, None))
 

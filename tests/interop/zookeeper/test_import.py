@@ -152,7 +152,7 @@ def old(stopped_kafka, tmp_path):
 
 
 @pytest.mark.timeout(900)
-def test_to_zookeeper_and_on_to_raft(old, connect, tmp_path):
+def test_to_zookeeper_and_on_to_raft(old, ensemble, connect, tmp_path):
     kafka_connect, before = old
     untouched = files(tmp_path)
     with pytest.raises(Exception, match="holds a cluster of Apache Kafka"):
@@ -164,8 +164,7 @@ def test_to_zookeeper_and_on_to_raft(old, connect, tmp_path):
     assert "3 topics, 7 partitions" in dry.stdout
     assert "1 quota, 1 ACL, 1 user" in dry.stdout
     assert "message.format.version of topic orders is left out" in dry.stderr
-    with shell(connect) as zk:
-        assert zk.exists("/") is None
+    assert not ensemble.has(connect)
     assert files(tmp_path) == untouched
 
     barnabas(*command, *configs(tmp_path, connect), "--execute")

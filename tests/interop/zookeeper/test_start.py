@@ -45,8 +45,7 @@ def test_the_wrong_zookeeper_stops_the_start_and_touches_nothing(ensemble, conne
     with pytest.raises(BadDirectory, match="barnabas zookeeper import"):
         Broker(directory=data).start()
     assert files(data) == before
-    with shell(empty) as zk:
-        assert zk.exists("/") is None
+    assert not ensemble.has(empty)
 
     with Broker({"zookeeper.connect": connect}, directory=data) as broker:
         assert broker.cluster_id == cluster_id
@@ -102,8 +101,8 @@ def guarded(tmp_path_factory):
             "zookeeper.connect": f"localhost:{port}/tls",
             "zookeeper.ssl.client.enable": "true",
             "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
-            "zookeeper.ssl.keystore.location": key,
-            "zookeeper.ssl.truststore.location": ca,
+            "zookeeper.ssl.keystore.location": str(key),
+            "zookeeper.ssl.truststore.location": str(ca),
             "zookeeper.set.acl": "true",
         }
         yield running.address, tls
