@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from types import TracebackType
 from typing import TYPE_CHECKING
 
@@ -76,3 +77,20 @@ class ProgressBar:
         )
         self._task = self._bar.add_task(self._title, total=self._total)
         self._bar.start()
+
+
+class ProgressBars(ExitStack):
+    """A callback for work that reports (title, done, total): one bar at a time, for each title."""
+
+    def __init__(self, now_ms: Callable[[], int]) -> None:
+        super().__init__()
+        self._now_ms = now_ms
+        self._title: str | None = None
+
+    def __call__(self, title: str, done: int, total: int) -> None:
+        if title != self._title:
+            self.close()
+            bar = ProgressBar(title, total, self._now_ms, as_bytes=False, hidden=False)
+            self._title, self._bar, self._done = title, self.enter_context(bar), 0
+        self._bar.advance(done - self._done)
+        self._done = done

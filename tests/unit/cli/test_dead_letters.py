@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.cli.dead_letters import NAMES, Letter, Sent, parse_filter
+from barnabas.cli.dead_letters import parse_filter
 from barnabas.cli.exits import Exit, Failure
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.processing.completed_ranges import NOTHING, decode
+from barnabas.client.processing.dead_letter_topic import NAMES, Letter, Sent
 from barnabas.client.processing.dead_letters import PREFIX, read_reason
 from barnabas.records.record import Headers, Record
 

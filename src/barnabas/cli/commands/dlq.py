@@ -5,19 +5,23 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
+from functools import partial
 from typing import TypeVar
 
 import click
 
-from barnabas.cli.dead_letters import NAMES, Letter, Shelf, parse_filter
+from barnabas.cli.dead_letters import letter_json, parse_filter
 from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.formats import as_text
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import counted, emit, note, table
-from barnabas.cli.redrive import Outcome, Plan, by_command, by_hand, redrive
+from barnabas.cli.progress import ProgressBars
+from barnabas.cli.redrive import by_command, by_hand
 from barnabas.cli.session import with_cluster
 from barnabas.client.cluster import Cluster
+from barnabas.client.processing.dead_letter_topic import NAMES, Letter, Shelf
+from barnabas.client.processing.redrive import Outcome, Plan, redrive
 
 T = TypeVar("T")
 _WIDE = 60
@@ -101,7 +105,7 @@ def list_(
         _count(found, output)
         return
     if output != "table":
-        emit([letter.as_json() for letter in found], output)
+        emit([letter_json(letter) for letter in found], output)
         return
     columns = ["PARTITION", "OFFSET", "FROM", "KEY", "ATTEMPTS", "EXCEPTION", "MESSAGE"]
     rows = [
@@ -183,7 +187,7 @@ def show(topic: str, place: str, bootstrap: str, output: str) -> None:
             f"See what there is with: barnabas dlq list {topic}",
         )
     if output != "table":
-        emit(letter.as_json(), output)
+        emit(letter_json(letter), output)
         return
     _show(letter)
 
@@ -263,7 +267,8 @@ def redrive_(
     async def body(cluster: Cluster) -> Outcome:
         shelf = await Shelf(cluster, topic).open()
         try:
-            return await redrive(cluster, shelf, plan)
+            with ProgressBars(cluster.ports.clock.monotonic_ms) as bars:
+                return await redrive(cluster, shelf, plan, partial(bars, "sent back"))
         finally:
             shelf.close()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import threading
-from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -17,7 +16,7 @@ from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import Command, bootstrap_option, examples
 from barnabas.cli.output import note, table
 from barnabas.cli.positions import option_position
-from barnabas.cli.progress import ProgressBar
+from barnabas.cli.progress import ProgressBars
 from barnabas.host.clock import monotonic_ms
 
 if TYPE_CHECKING:
@@ -115,7 +114,7 @@ def command(
     with session:
         while True:
             try:
-                with _Bars() as bars:
+                with ProgressBars(monotonic_ms) as bars:
                     result = session.execute(
                         query, start=first, until=last, keep_unparsed=keep_unparsed, progress=bars
                     )
@@ -132,20 +131,6 @@ def command(
             if not watch:
                 return
             threading.Event().wait(interval)
-
-
-class _Bars(ExitStack):
-    """A progress bar for the topic that is being read."""
-
-    _topic: str | None = None
-
-    def __call__(self, topic: str, done: int, total: int) -> None:
-        if topic != self._topic:
-            self.close()
-            bar = ProgressBar(topic, total, monotonic_ms, as_bytes=False, hidden=False)
-            self._topic, self._bar, self._done = topic, self.enter_context(bar), 0
-        self._bar.advance(done - self._done)
-        self._done = done
 
 
 def _format(output: str | None, file: Path | None, watch: bool) -> str:

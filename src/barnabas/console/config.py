@@ -1,0 +1,36 @@
+"""The console's settings."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True)
+class ConsoleConfig:
+    """`admin`, `consumer` and `producer` are client settings. URLs may contain `user:password@`."""
+
+    admin: Mapping[str, object]
+    consumer: Mapping[str, object]
+    producer: Mapping[str, object]
+    host: str = "localhost"
+    port: int = 8080
+    login: str | None = field(default=None, repr=False)
+    """`user:password`. Required unless `host` is loopback."""
+    tls_file: str | None = None
+    """A PEM file with the key and the certificate."""
+    read_only: bool = False
+    connect_url: str | None = None
+    streams_urls: Sequence[str] = ()
+    schema_registry: str | None = None
+    sql_timeout_s: float = 30
+    sql_memory_mb: int = 1024
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can reach the address."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False

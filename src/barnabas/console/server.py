@@ -1,0 +1,146 @@
+"""Serves the page's files and its API, with Starlette and uvicorn."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import uvicorn
+from starlette.applications import Starlette
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Mount, Route
+from starlette.staticfiles import StaticFiles
+from starlette.types import ASGIApp
+
+from barnabas.console.api import Api
+from barnabas.console.config import ConsoleConfig, is_loopback
+from barnabas.console.errors import ConsoleError
+from barnabas.console.guard import Guard
+from barnabas.console.monitor import CLIENT_ERRORS, Monitor
+from barnabas.console.sql_pool import SqlPool
+from barnabas.host import open_ports
+
+_MAX_BODY_BYTES: Final = 4 << 20
+_REQUEST_TIMEOUT_S: Final = 60
+
+
+class _Server(uvicorn.Server):
+    @contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        """The caller handles signals."""
+        yield
+
+
+async def serve(
+    config: ConsoleConfig, stop: asyncio.Event, announce: Callable[[str], None]
+) -> None:
+    """Serve until `stop` is set. `announce` gets the page's URL. Raises `ConsoleError`."""
+    with _listen(config) as listener:
+        ports = open_ports(asyncio.get_running_loop())
+        try:
+            monitor, sql = Monitor(config.admin, ports), SqlPool(config)
+            server = _server(config, _application(config, monitor, Api(config, monitor, sql)))
+            async with asyncio.TaskGroup() as group:
+                background = [group.create_task(monitor.run()), group.create_task(sql.run())]
+                serving = group.create_task(server.serve([listener]))
+                announce(_url(config, listener.getsockname()[1]))
+                await stop.wait()
+                server.should_exit = True
+                await serving
+                for task in background:
+                    task.cancel()
+        finally:
+            ports.close()
+
+
+def _listen(config: ConsoleConfig) -> socket.socket:
+    if config.login is None and not is_loopback(config.host):
+        raise ConsoleError(
+            f"A console on {config.host or 'all addresses'} needs a login: "
+            "set BARNABAS_CONSOLE_LOGIN=USER:PASSWORD."
+        )
+    family = socket.AF_INET6 if ":" in config.host else socket.AF_INET
+    try:
+        return socket.create_server((config.host, config.port), family=family)
+    except OSError as error:
+        reason = str(error.strerror).partition(" (")[0]
+        raise ConsoleError(
+            f"The console cannot listen on {config.host}:{config.port}: {reason}. "
+            "Choose another port."
+        ) from None
+
+
+def _url(config: ConsoleConfig, port: int) -> str:
+    host = "localhost" if config.host in ("", "0.0.0.0", "::") else config.host
+    return f"http{'s' if config.tls_file else ''}://{f'[{host}]' if ':' in host else host}:{port}/"
+
+
+def _server(config: ConsoleConfig, application: ASGIApp) -> _Server:
+    settings = uvicorn.Config(
+        application,
+        http="h11",
+        ws="none",
+        lifespan="off",
+        interface="asgi3",
+        log_config=None,
+        log_level="warning",
+        access_log=False,
+        proxy_headers=False,
+        server_header=False,
+        limit_concurrency=256,
+        timeout_graceful_shutdown=1,
+        ssl_certfile=config.tls_file,
+    )
+    try:
+        settings.load()
+    except OSError as error:
+        raise ConsoleError(
+            f"{config.tls_file} must be a PEM file with the key and the certificate: {error}"
+        ) from None
+    return _Server(settings)
+
+
+def _application(config: ConsoleConfig, monitor: Monitor, api: Api) -> ASGIApp:
+    async def result(request: Request) -> object:
+        operation = api.operations.get(request.path_params["name"])
+        if operation is None:
+            raise ConsoleError("There is no such operation.", 404)
+        if operation.writes and config.read_only:
+            raise ConsoleError("The console is read-only.", 403)
+        monitor.viewed()
+        async with asyncio.timeout(max(_REQUEST_TIMEOUT_S, config.sql_timeout_s + 5)):
+            given = msgspec.json.decode(await _body(request) or b"{}", type=operation.request)
+            if operation.run != api.status:
+                await monitor.ready.wait()
+            return await operation.run(given)
+
+    async def endpoint(request: Request) -> Response:
+        try:
+            body, status = await result(request), 200
+        except ConsoleError as error:
+            body, status = {"error": str(error)}, error.status
+        except (*CLIENT_ERRORS, ValueError, RecursionError, ClientDisconnect) as error:
+            body, status = {"error": str(error)}, 400
+        except TimeoutError:
+            body, status = {"error": "No answer in time. A change may still have been made."}, 504
+        content = body if isinstance(body, bytes) else msgspec.json.encode(body)
+        return Response(content, status, media_type="application/json")
+
+    files = StaticFiles(directory=Path(__file__).with_name("static"), html=True)
+    routes = [Route("/api/{name}", endpoint, methods=["POST"]), Mount("/", files)]
+    return Guard(Starlette(routes=routes), config.login)
+
+
+async def _body(request: Request) -> bytearray:
+    body = bytearray()
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > _MAX_BODY_BYTES:
+            raise ConsoleError(f"A request may have at most {_MAX_BODY_BYTES >> 20} MiB.", 413)
+    return body

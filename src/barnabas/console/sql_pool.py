@@ -1,0 +1,132 @@
+"""Runs the page's SQL in a few worker processes, within a time and a memory limit."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from importlib.util import find_spec
+from typing import Final
+
+import msgspec
+
+from barnabas.console import sql_worker
+from barnabas.console.config import ConsoleConfig
+from barnabas.console.errors import ConsoleError
+from barnabas.extras import install_hint
+
+_WORKERS: Final = 3
+_IDLE_S: Final = 300
+
+
+class Query(msgspec.Struct):
+    """A request to run SQL."""
+
+    sql: str
+    start: str = msgspec.field(default="", name="from")
+    until: str = ""
+    keep_unparsed: bool = False
+    csv: bool = False
+
+
+@dataclass
+class _Worker:
+    process: asyncio.subprocess.Process
+    directory: str
+    used: float = 0
+
+    def send(self, message: object) -> None:
+        assert self.process.stdin is not None
+        self.process.stdin.write(json.dumps(message).encode() + b"\n")
+
+    async def kill(self) -> None:
+        with suppress(ProcessLookupError):
+            self.process.kill()
+        await self.process.communicate()
+        await asyncio.to_thread(shutil.rmtree, self.directory, ignore_errors=True)
+
+
+class SqlPool:
+    """The most recently used worker goes first: it has the records of the last queries."""
+
+    def __init__(self, config: ConsoleConfig) -> None:
+        self._config = config
+        self._idle: list[_Worker] = []
+        self._slots = asyncio.Semaphore(_WORKERS)
+
+    async def run(self) -> None:
+        """End workers that have been idle for long, and all of them when cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(10)
+                while self._idle and time.monotonic() - self._idle[0].used > _IDLE_S:
+                    await self._idle.pop(0).kill()
+        finally:
+            while self._idle:
+                await self._idle.pop().kill()
+
+    async def execute(self, query: Query) -> bytes:
+        """The result as JSON. Raises `ConsoleError`."""
+        limit = self._config.sql_timeout_s
+        try:
+            async with asyncio.timeout(limit), self._slots:
+                worker = self._idle.pop() if self._idle else await self._start()
+                try:
+                    response = await self._exchange(worker, query)
+                except BaseException:
+                    await worker.kill()
+                    raise
+                worker.used = time.monotonic()
+                self._idle.append(worker)
+        except TimeoutError:
+            raise ConsoleError(
+                f"The query was stopped after {limit:g} s. Read less with From, raise "
+                "--sql-timeout, or use `barnabas sql`."
+            ) from None
+        if response.startswith(b'{"error"'):
+            raise ConsoleError(json.loads(response)["error"])
+        return response
+
+    async def _exchange(self, worker: _Worker, query: Query) -> bytes:
+        options = {
+            "start": query.start or "beginning",
+            "until": query.until or "end",
+            "keep_unparsed": query.keep_unparsed,
+        }
+        worker.send({"sql": query.sql, "csv": query.csv, "options": options})
+        assert worker.process.stdout is not None
+        response = await worker.process.stdout.readline()
+        if response.endswith(b"\n"):
+            return response
+        if await worker.process.wait() == sql_worker.OUT_OF_MEMORY:
+            raise ConsoleError(
+                f"The query needs more than {self._config.sql_memory_mb} MB of memory. Read less "
+                "with From, raise --sql-memory, or use `barnabas sql`."
+            )
+        raise ConsoleError("The query's process ended unexpectedly; see the console's log.", 500)
+
+    async def _start(self) -> _Worker:
+        if not (find_spec("duckdb") and find_spec("pyarrow")):
+            raise ConsoleError(f"SQL needs DuckDB and pyarrow: {install_hint('console')}", 501)
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", sql_worker.__name__),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            limit=sql_worker.MAX_RESPONSE_BYTES + 1,
+            start_new_session=True,
+        )
+        worker = _Worker(process, tempfile.mkdtemp(prefix="barnabas-console-"))
+        worker.send(
+            {
+                "settings": dict(self._config.consumer),
+                "schema_registry": self._config.schema_registry,
+                "memory_mb": self._config.sql_memory_mb,
+                "directory": worker.directory,
+            }
+        )
+        return worker

@@ -1,0 +1,120 @@
+"""The process that runs the page's SQL. It reads and writes one line of JSON per query.
+
+DuckDB's own limits miss some allocations and loops, so the real limits are those of this process:
+it exits when it is too large, and the console kills it when it takes too long.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import shutil
+import sys
+import threading
+import time
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from barnabas.sql import Result
+
+OUT_OF_MEMORY: Final = 3
+MAX_RESPONSE_BYTES: Final = 32 << 20
+_PAGE_ROWS: Final = 2_000
+_CSV_ROWS: Final = 100_000
+_EXACT_IN_JAVASCRIPT: Final = range(-(2**53), 2**53)
+
+
+def _peak_bytes() -> int:
+    if sys.platform == "linux":  # there, getrusage starts at the parent's size
+        with open("/proc/self/statm") as statm:
+            return int(statm.read().split()[1]) * resource.getpagesize()
+    else:
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def _watch(limit_bytes: int, directory: str) -> None:
+    parent = os.getppid()
+    while os.getppid() == parent:
+        if _peak_bytes() > limit_bytes:
+            os._exit(OUT_OF_MEMORY)
+        time.sleep(0.02)
+    shutil.rmtree(directory, ignore_errors=True)
+    os._exit(0)
+
+
+def _response(result: Result, as_csv: bool) -> dict[str, Any]:
+    from barnabas.sql.output import as_text, column_names, csv_lines, rows
+
+    def cell(value: object, is_number: bool) -> object:
+        if value is None or isinstance(value, bool):
+            return value
+        text = as_text(value)
+        if not is_number or (
+            text.lstrip("-").isdecimal() and int(text) not in _EXACT_IN_JAVASCRIPT
+        ):
+            return text
+        return text if text in ("nan", "inf", "-inf") else value
+
+    names, most = column_names(result), _CSV_ROWS if as_csv else _PAGE_ROWS
+    found = list(islice(rows(result), most + 1))
+    warnings = result.warnings + [f"Only the first {most:,} rows are included."] * (
+        len(found) > most
+    )
+    if as_csv:
+        return {"csv": "".join(csv_lines(names, found[:most])), "warnings": warnings}
+    kinds = [_kind(str(kind)) for kind in result.reader.schema.types]
+    return {
+        "columns": [{"name": name, "type": kind} for name, kind in zip(names, kinds, strict=True)],
+        "rows": [
+            [cell(v, k == "number") for v, k in zip(row, kinds, strict=True)]
+            for row in found[:most]
+        ],
+        "warnings": warnings,
+    }
+
+
+def _kind(arrow_type: str) -> str:
+    if arrow_type.startswith(("int", "uint", "float", "double", "decimal")):
+        return "number"
+    return "time" if arrow_type.startswith(("timestamp", "date")) else "text"
+
+
+def main() -> None:
+    """The first line has the settings."""
+    setup = json.loads(sys.stdin.buffer.readline())
+    limits = setup["memory_mb"] << 20, setup["directory"]
+    threading.Thread(target=_watch, args=limits, daemon=True).start()
+    from barnabas.console.monitor import CLIENT_ERRORS
+    from barnabas.sql import NoFields, Session, SqlError
+    from barnabas.sql.output import as_json
+
+    session = None
+    for line in sys.stdin.buffer:
+        request = json.loads(line)
+        try:
+            session = session or Session(
+                setup["settings"],
+                schema_registry=setup["schema_registry"],
+                memory_limit=f"{setup['memory_mb'] // 2}MB",
+                external_access=False,
+                directory=setup["directory"],
+            )
+            result = session.execute(request["sql"], **request["options"])
+            response = as_json(_response(result, request["csv"])).encode()
+            if len(response) > MAX_RESPONSE_BYTES:
+                raise SqlError("The result is too large for the page; select less, or use a limit.")
+        except NoFields as error:
+            empty = {"columns": [], "rows": [], "csv": "", "warnings": [str(error)]}
+            response = json.dumps(empty).encode()
+        except (SqlError, UnicodeError, *CLIENT_ERRORS) as error:
+            response = json.dumps({"error": str(error)[:10_000]}).encode()
+        sys.stdout.buffer.write(response + b"\n")
+        sys.stdout.buffer.flush()
+    if session is not None:
+        session.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,69 @@
+// Brokers, the quorum, throughput, and the map of partitions.
+
+import { api, live } from "../api.js";
+import { lineChart } from "../charts.js";
+import { h } from "../dom.js";
+import { bytes, clock, counted, number, rate } from "../format.js";
+import { badge, card, empty, heading, link, replica, replicas, searchBox, stat, table } from "../widgets.js";
+
+export function clusterPage() {
+  const search = searchBox("Filter the partition map", () => body.reload());
+  const body = live(async () => {
+    const cluster = await api("cluster", { search: search.value });
+    return [
+      figures(cluster),
+      h(".columns", card("Records per second", lineChart([["All topics", cluster.throughput]])), card("Busiest topics", lineChart(Object.entries(cluster.busiest)))),
+      h(".columns", card([h("h2", "Brokers"), h("span.muted.end", `Cluster ${cluster.id ?? "unknown"}`)], brokers(cluster.brokers)), quorum(cluster.quorum)),
+      partitionMap(cluster),
+      card("Recent changes", h(".scroll", table([["Time", ([at]) => clock(at)], ["Change", ([, text]) => text, "wide"]], cluster.events, { none: "No broker or leader has changed since the console started." }))),
+    ];
+  });
+  return [heading("Cluster", search), body];
+}
+
+function figures(cluster) {
+  const up = cluster.brokers.filter((broker) => broker.up).length;
+  return h(
+    ".stats",
+    stat("Brokers up", `${up} of ${cluster.brokers.length}`, up < cluster.brokers.length ? "bad" : ""),
+    stat("Topics", number(cluster.topics)),
+    stat("Partitions", number(cluster.partitions)),
+    stat("Under-replicated", number(cluster.under_replicated), cluster.under_replicated ? "warn" : ""),
+    stat("Offline", number(cluster.offline), cluster.offline ? "bad" : ""),
+    stat("Records in", rate(cluster.throughput.at(-1)?.[1])),
+    stat("Stored", bytes(cluster.size)),
+  );
+}
+
+function brokers(rows) {
+  return table(
+    [
+      ["Id", (broker) => replica(broker.id, broker.up ? "leader" : "behind")],
+      ["Address", (broker) => [broker.address ?? "–", broker.rack && h("span.muted", ` ${broker.rack}`)]],
+      ["State", (broker) => (broker.up ? badge("Up", "good") : badge("Down", "bad"))],
+      ["Leaders", (broker) => number(broker.leaders), "number"],
+      ["Replicas", (broker) => number(broker.replicas), "number"],
+    ],
+    rows,
+  );
+}
+
+function quorum(found) {
+  if (!found) return card("Metadata quorum", empty("No quorum answers: it is electing a leader, or the cluster runs on ZooKeeper."));
+  const columns = [
+    ["Id", (node) => replica(node.id, node.id === found.leader ? "leader" : "")],
+    ["Role", (node) => badge(node.role, node.id === found.leader ? "good" : "")],
+    ["Lag", (node) => number(node.lag), "number"],
+  ];
+  return card([h("h2", "Metadata quorum"), h("span.muted.end", `Epoch ${found.epoch}`)], table(columns, found.replicas));
+}
+
+function partitionMap({ map, hidden }) {
+  const key = h(".row.legend.end", h("span", replica(1, "leader"), " leader"), h("span", replica(1), " in sync"), h("span", replica(1, "behind"), " out of sync"));
+  return card(
+    [h("h2", "Partitions"), key],
+    map.map((topic) => h(".map-row", link("topics", topic.name), h(".cells", topic.partitions.map(replicas)))),
+    !map.length && empty("No topics."),
+    hidden > 0 && empty(`${counted(hidden, "more partition")}. Those in trouble are shown first; filter by topic to see others.`),
+  );
+}

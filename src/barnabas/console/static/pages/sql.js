@@ -1,0 +1,89 @@
+// SQL panels. The queries and their settings are in the address, so a bookmark is a dashboard.
+
+import { api, live } from "../api.js";
+import { barChart, fullWidth, lineChart } from "../charts.js";
+import { h } from "../dom.js";
+import { counted, number } from "../format.js";
+import { button, card, empty, heading, select, stat, table, toast } from "../widgets.js";
+
+const VIEWS = [["table", "Table"], ["line", "Line chart"], ["bar", "Bar chart"], ["number", "Figures"]];
+const EXAMPLE = "select country, sum(amount) as total from orders group by 1 order by 2 desc";
+
+export function sqlPage({ query }) {
+  const panels = query.getAll("q").map((q, index) => ({ q, view: query.getAll("view")[index] ?? "table", title: query.getAll("title")[index] ?? "" }));
+  if (!panels.length) panels.push({ q: "", view: "table", title: "" });
+  const input = (name, label) => h("input", { name, value: query.get(name), placeholder: label, "aria-label": label, size: 14, onkeydown: (event) => event.key === "Enter" && run() });
+  const [from, until] = [input("from", "From, as -15m"), input("until", "Until")];
+  const seconds = Math.min(86_400, Math.max(0, +query.get("refresh") || 0));
+  const choices = [...new Set([0, 0.5, 2, 10, 60, seconds])].sort((a, b) => a - b).map((each) => [each, each ? `Every ${each} s` : "No refresh"]);
+  const refresh = select({ "aria-label": "Refresh", onchange: () => run() }, choices, seconds);
+  const unparsed = h("input", { type: "checkbox", checked: query.has("unparsed"), onchange: () => run() });
+  const grid = h(".columns");
+
+  function run() {
+    const settings = { from: from.value.trim(), until: until.value.trim(), refresh: +refresh.value, unparsed: unparsed.checked };
+    const fields = panels.flatMap(({ q, view, title }) => Object.entries({ q, view, title }));
+    history.replaceState(null, "", `#/sql?${new URLSearchParams([...fields, ...Object.entries(settings).filter(([, value]) => value)])}`);
+    const remove = (panel) => panels.length > 1 && button("Remove", "small", () => (panels.splice(panels.indexOf(panel), 1), run()));
+    grid.replaceChildren(...panels.map((panel) => panelCard(panel, settings, run, remove(panel), panels.length === 1)));
+  }
+
+  run();
+  const add = button("Add panel", "", () => (panels.push({ q: "", view: "table", title: "" }), run()));
+  const keep = h("label", { title: "Keep values that are not JSON, in the column _value" }, unparsed, " Plain text");
+  return [heading("SQL", keep, from, until, refresh, add), grid];
+}
+
+function panelCard(panel, settings, run, remove, isAlone) {
+  panel.editing ??= !panel.title;
+  const request = { sql: panel.q, from: settings.from, until: settings.until, keep_unparsed: settings.unparsed };
+  const onkeydown = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && run();
+  const editor = h(
+    ".stack",
+    h("textarea", { rows: 4, spellcheck: "false", placeholder: EXAMPLE, "aria-label": "Query", onkeydown, oninput: (event) => (panel.q = event.target.value) }, panel.q),
+    h(".row", h("input.grow", { value: panel.title, placeholder: "Title", "aria-label": "Title", oninput: (event) => (panel.title = event.target.value) }), h("span.muted", "Ctrl+Enter"), button("Run", "primary", run)),
+  );
+  const view = select({ class: "small", "aria-label": "View", onchange: () => ((panel.view = view.value), run()) }, VIEWS, panel.view);
+  const edit = button(panel.editing ? "Hide query" : "Edit", "small", () => ((panel.editing = !panel.editing), run()));
+  const load = async (element) => {
+    const result = await api("sql", request);
+    const width = isAlone ? fullWidth() : element.clientWidth || undefined;
+    return [draw(result, panel.view, width), result.warnings.map((text) => h(".warning", text))];
+  };
+  const body = panel.q.trim() ? live(load, 1000 * settings.refresh) : empty("A topic is a table, and the fields of its JSON values are columns.");
+  return card([h("h2", panel.title || "Query"), h(".row.end", view, edit, button("CSV", "small", () => download(request)), remove)], h(".stack", panel.editing && editor, body));
+}
+
+function draw({ columns, rows }, view, width) {
+  if (!rows.length) return empty("No rows.");
+  if (view === "number") {
+    return h(".stats", columns.map(({ name }, at) => stat(name, typeof rows[0][at] === "number" ? number(rows[0][at]) : String(rows[0][at]))));
+  }
+  if (view !== "line" && view !== "bar") {
+    const cell = (value) => (value == null ? h("span.muted", "null") : h("span", { title: String(value).slice(0, 2000) }, String(value)));
+    return [h(".scroll", table(columns.map(({ name, type }, at) => [name, (row) => cell(row[at]), type === "number" ? "number" : ""]), rows)), h("span.muted", counted(rows.length, "row"))];
+  }
+  const numeric = columns.flatMap(({ type }, at) => (at && type === "number" ? [at] : []));
+  if (!numeric.length) return empty("A chart needs labels or times in the first column, and numbers in another.");
+  if (view === "bar") return barChart(numeric.map((at) => columns[at].name), rows.map((row) => [row[0], ...numeric.map((at) => row[at])]));
+  const labels = [...new Set(rows.map((row) => row[0]))];
+  const [toX, label] = {
+    time: [(text) => Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text)],
+    number: [(value) => value ?? NaN, number],
+    text: [(text) => labels.indexOf(text), (x) => String(labels[Math.round(x)])],
+  }[columns[0].type];
+  const points = (some, at) => some.map((row) => [toX(row[0]), +(row[at] ?? NaN)]);
+  const series =
+    columns.length === 3 && columns[1].type === "text"
+      ? [...new Set(rows.map((row) => row[1]))].sort().map((name) => [String(name), points(rows.filter((row) => row[1] === name), 2)])
+      : numeric.map((at) => [columns[at].name, points(rows, at)]);
+  return lineChart(series, { label, width });
+}
+
+async function download(request) {
+  const { csv, warnings } = await api("sql", { ...request, csv: true });
+  const url = URL.createObjectURL(new Blob(["\ufeff", csv], { type: "text/csv" }));
+  h("a", { href: url, download: "query.csv" }).click();
+  setTimeout(() => URL.revokeObjectURL(url), 60_000);
+  for (const text of warnings) toast(text);
+}

@@ -1,0 +1,48 @@
+"""An application's topology and task counters as plain values, for the console."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from barnabas.streams.status import ProcessStatus
+from barnabas.topology.graph import Node, ProcessorNode, SinkNode, SourceNode
+from barnabas.topology.plan import Plan, SubTopology
+
+
+def overview(plan: Plan, statuses: list[ProcessStatus]) -> dict[str, Any]:
+    """The body of `/topology`."""
+    return {
+        "application_id": plan.application_id,
+        "states": [status.state.name for status in statuses],
+        "subtopologies": [
+            {
+                "id": sub.id,
+                "global": sub.id in plan.global_subtopologies,
+                "nodes": [_node(plan, sub, node) for node in sub.nodes],
+            }
+            for sub in (*plan.subtopologies.values(), *plan.global_subtopologies.values())
+        ],
+        "tasks": [
+            {"id": task.id, "state": task.state, "lag": sum(task.lag.values()), **task.counters}
+            for status in statuses
+            for task in status.tasks
+        ],
+    }
+
+
+def _node(plan: Plan, sub: SubTopology, node: Node) -> dict[str, Any]:
+    kind, topics = "processor", []
+    if isinstance(node, SourceNode):
+        found = [each.topic for each in sub.sources if each.node == node.name]
+        kind, topics = "source", [t.pattern if isinstance(t, re.Pattern) else t for t in found]
+    elif isinstance(node, SinkNode):
+        prefix = f"{plan.application_id}-" if node.internal else ""
+        kind, topics = "sink", [prefix + node.topic] if isinstance(node.topic, str) else []
+    return {
+        "name": node.name,
+        "kind": kind,
+        "parents": [parent.name for parent in node.parents],
+        "topics": topics,
+        "stores": list(node.stores) if isinstance(node, ProcessorNode) else [],
+    }
