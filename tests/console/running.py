@@ -1,0 +1,58 @@
+"""A console in a process of its own, and calls to its API."""
+
+import json
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from contextlib import contextmanager
+
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+PROGRAM = [sys.executable, "-m", "barnabas"]
+
+
+class Console:
+    def __init__(self, url):
+        self.url = url
+
+    def request(self, operation, body=None, headers=None):
+        """The status and the JSON of a response."""
+        headers = {"X-Requested-With": "barnabas", **(headers or {})}
+        data = json.dumps(body or {}).encode()
+        request = urllib.request.Request(f"{self.url}api/{operation}", data, headers)
+        try:
+            response = OPENER.open(request, timeout=120)
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            return response.status, json.load(response)
+
+    def __call__(self, operation, **body):
+        status, found = self.request(operation, body)
+        assert status == 200, found
+        return found
+
+    def error(self, operation, **body):
+        status, found = self.request(operation, body)
+        assert status >= 400, found
+        return found["error"]
+
+
+@contextmanager
+def console(bootstrap, *options):
+    command = [*PROGRAM, "console", "-b", bootstrap, "--port", "0", *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield Console(process.stdout.readline().split()[1])
+        finally:
+            process.terminate()
+    assert process.returncode == 0
+
+
+def eventually(condition, seconds=90):
+    deadline = time.monotonic() + seconds
+    while not (found := condition()):
+        assert time.monotonic() < deadline, "the condition never held"
+        time.sleep(0.1)
+    return found

@@ -1,0 +1,129 @@
+"""The console's API and guards, against a real node."""
+
+import base64
+import subprocess
+
+import pytest
+
+from barnabas.sync import Consumer, Producer
+from barnabas.testing import Broker
+from tests.console.running import PROGRAM, console, eventually
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker({"offsets.topic.num.partitions": 1}) as running:
+        running.create_topic("numbers", 3)
+        with Producer(bootstrap_servers=running.bootstrap_servers) as producer:
+            for n in range(300):
+                producer.send("numbers", b'{"n": %d}' % n, partition=n % 5 % 3, timestamp_ms=n + 1)
+        yield running
+
+
+@pytest.fixture(scope="module")
+def api(broker):
+    with console(broker.bootstrap_servers, "--sql-memory", "400", "--sql-timeout", "120") as found:
+        yield found
+
+
+def all_pages(api, **request):
+    times, cursor = [], None
+    while True:
+        page = api("records", topic="numbers", cursor=cursor, **request)
+        times += [record["timestamp"] - 1 for record in page["records"]]
+        if (cursor := page["cursor"]) is None:
+            return times
+
+
+def test_pages_give_each_record_once(api):
+    assert all_pages(api, limit=70) == list(range(299, -1, -1))
+    assert all_pages(api, limit=70, **{"from": "@101"}) == list(range(100, 300))
+    assert sorted(all_pages(api, limit=4, search='N": 29')) == [29, *range(290, 300)]
+    assert "not a position" in api.error("records", topic="numbers", **{"from": "soon"})
+
+
+def test_a_topic_is_created_configured_written_tailed_and_deleted(api):
+    api("create_topic", name="life", partitions=1, configs={"retention.ms": "99000"})
+    api("configure_topic", name="life", configs={"retention.ms": None, "retention.bytes": "5"})
+    eventually(lambda: api("topic_configs", name="life")[0]["name"] == "retention.bytes")
+    api("produce", name="life", value="old")
+    ends = api("records", topic="life")["ends"]
+    api("produce", name="life", value="\0é", key="k", headers=[["h", "v"]])
+    (record,) = api("records", topic="life", after=ends)["records"]
+    assert (record["key"]["text"], record["value"]["text"]) == ("k", "00 c3 a9")
+    assert "TOPIC_ALREADY_EXISTS" in api.error("create_topic", name="life")
+    api("delete_topic", name="life")
+    eventually(lambda: "life" not in [topic["name"] for topic in api("topics")])
+
+
+def test_offsets_are_previewed_then_reset(api, broker):
+    rows = api("preview_reset", name="g", topic="numbers", to="-10")
+    assert [row["end"] - row["new"] for row in rows] == [10, 10, 10]
+    offsets = [[row["topic"], row["partition"], row["new"]] for row in rows]
+    api("reset_offsets", name="g", offsets=offsets)
+    eventually(lambda: [g["lag"] for g in api("groups") if g["name"] == "g"] == [30])
+    options = {"bootstrap_servers": broker.bootstrap_servers, "group_id": "g"}
+    with Consumer("numbers", **options) as consumer:
+        eventually(consumer.get_many)
+        assert len(api("group", name="g")["members"]) == 1
+        assert "has members" in api.error("reset_offsets", name="g", offsets=offsets)
+
+
+def test_dead_letters_are_sent_back_once(api, broker):
+    broker.create_topic("jobs", 1)
+    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+        for value in (b"a", b"b"):
+            producer.send("jobs.dlq", value, headers={"__dlq.errors.topic": b"jobs"})
+    assert api("redrive", name="jobs.dlq", records=[[0, 1]]) == {"sent": 1}
+    assert [each["offset"] for each in api("dead_letters", name="jobs.dlq")["letters"]] == [0]
+    assert api("redrive", name="jobs.dlq", records=None) == {"sent": 1}
+    assert [r["value"]["text"] for r in api("records", topic="jobs")["records"]] == ["a", "b"]
+
+
+def test_sql_is_confined(api, tmp_path):
+    found = api("sql", sql="select sum(n), 9007199254740993, 'nan'::double from numbers")
+    assert found["rows"] == [[44850, "9007199254740993", "nan"]]
+    assert api("sql", sql="select '=A1' as \"@x\"", csv=True)["csv"] == "'@x\r\n'=A1\r\n"
+    (tmp_path / "own.txt").write_text("private")
+    assert "Permission" in api.error("sql", sql=f"from read_text('{tmp_path}/own.txt')")
+    assert "memory" in api.error("sql", sql="select repeat('x', 900000000)").lower()
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Origin": "http://other.example"},
+        {"Origin": "null"},
+        {"Sec-Fetch-Site": "same-site"},
+        {"X-Requested-With": ""},
+        {"Host": "other.example", "Origin": "http://other.example"},
+    ],
+)
+def test_foreign_pages_are_refused(api, headers):
+    assert api.request("topics", headers=headers)[0] == 403
+
+
+def test_login_read_only_time_limit_and_a_lost_cluster():
+    login = {"Authorization": f"Basic {base64.b64encode(b'ada:secret').decode()}"}
+    options = ["--login", "ada:secret", "--read-only", "--sql-timeout", "1"]
+    with Broker() as broker, console(broker.bootstrap_servers, *options) as api:
+        assert api.request("topics")[0] == 401
+        assert api.request("topics", headers={"Authorization": "Basic YTpi"})[0] == 401
+        assert api.request("topics", headers=login) == (200, [])
+        writes = "create_topic configure_topic delete_topic produce reset_offsets redrive"
+        for name in [*writes.split(), "create_connector", "control_connector"]:
+            assert api.request(name, {"name": "x"}, login)[1] == {
+                "error": "The console is read-only."
+            }
+        endless = {"sql": "select sum(hash(range)) from range(1000000000000)"}
+        assert "stopped after 1 s" in api.request("sql", endless, login)[1]["error"]
+        broker.stop()
+        error = eventually(lambda: api.request("status", headers=login)[1]["error"])
+        assert "cannot be reached" in error
+
+
+def test_other_addresses_need_a_login(broker):
+    command = [*PROGRAM, "console", "-b", broker.bootstrap_servers, "--host", "0.0.0.0"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 7
+    assert "needs a login" in done.stderr
