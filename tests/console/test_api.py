@@ -7,7 +7,7 @@ import pytest
 
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
-from tests.console.running import PROGRAM, console, eventually
+from tests.console.running import PROGRAM, Console, console, eventually
 
 
 @pytest.fixture(scope="module")
@@ -127,3 +127,19 @@ def test_other_addresses_need_a_login(broker):
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)
     assert done.returncode == 7
     assert "needs a login" in done.stderr
+
+
+@pytest.mark.parametrize("command", ["start --secure", "cluster up --nodes 1"])
+def test_nodes_start_and_stop_a_console(command, tmp_path):
+    options = ["--data", str(tmp_path), "--port", "0", "--console", "--console-port", "0"]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen([*PROGRAM, *command.split(), *options], **pipes) as node:
+        try:
+            line = next(line for line in node.stdout if line.startswith("Console: "))
+            api = Console(line.split()[1])
+            eventually(lambda: [each["up"] for each in api("cluster")["brokers"]] == [True])
+        finally:
+            node.terminate()
+            node.communicate()
+    with pytest.raises(OSError, match="refused"):
+        api("status")

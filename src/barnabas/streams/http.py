@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from barnabas.streams.config import StreamsConfig, split_address
 from barnabas.streams.errors import StoreNotAvailable, UnknownStore
+from barnabas.streams.overview import overview
 from barnabas.streams.queries import Answer, Query, ReadOnlyStore, stores_of
 from barnabas.streams.status import ProcessStatus, State, prometheus
 from barnabas.topology.errors import StreamsError
@@ -27,7 +28,14 @@ from barnabas.topology.windows import FOREVER
 CONNECTIONS: Final = 64
 DEFAULT_LIMIT: Final = 1_000
 MAX_LIMIT: Final = 10_000
-_PATHS: Final = ["/health", "/metrics", "/stores", "/stores/STORE", "/stores/STORE/KEY"]
+_PATHS: Final = [
+    "/health",
+    "/metrics",
+    "/topology",
+    "/stores",
+    "/stores/STORE",
+    "/stores/STORE/KEY",
+]
 _log = logging.getLogger("barnabas.streams")
 
 
@@ -99,6 +107,8 @@ class Routes:
                 return Reply(200 if state is State.RUNNING else 503, {"state": state.name})
             case ["metrics"]:
                 return Reply(200, prometheus(self._process.status()))
+            case ["topology"]:
+                return Reply(200, overview(self._plan, self._process.status()))
             case ["stores"]:
                 return Reply(200, {n: spec.kind for n, (_, spec) in stores_of(self._plan).items()})
             case ["stores", name]:

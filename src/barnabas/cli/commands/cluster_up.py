@@ -14,6 +14,7 @@ import click
 
 from barnabas import __version__
 from barnabas.cli.commands.start import program_name
+from barnabas.cli.console_child import beside, console_options
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import DEFAULT_PORT, examples, format_address, parse_pairs
 from barnabas.cli.output import counted, note
@@ -92,6 +93,7 @@ class LocalNode(NamedTuple):
     metavar="HOST:PORT[/CHROOT]",
     help="Run on this ZooKeeper instead of Raft. Needs the extra `zookeeper`.",
 )
+@console_options
 def command(
     nodes: int | None,
     data: str,
@@ -241,7 +243,10 @@ class _Supervisor:
                     process = await start_child(self._arguments(node))
                     self._processes[node.config.node_id] = process
                     group.create_task(self._watch(node, process, stop))
-                await stop.wait()
+                root = self._cluster[0].file.parent.parent
+                bootstrap = ",".join(node.address for node in self._cluster)
+                async with beside(bootstrap, root / ADMIN_FILE if is_secured(root) else None):
+                    await stop.wait()
             finally:
                 stop.set()
                 for process in self._processes.values():

@@ -13,6 +13,7 @@ import click
 
 from barnabas import __version__
 from barnabas.cli import logs
+from barnabas.cli.console_child import beside, console_options
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.node_config import (
     DEFAULT_DATA,
@@ -23,7 +24,7 @@ from barnabas.cli.node_config import (
 )
 from barnabas.cli.options import DEFAULT_PORT, examples, format_address, parse_pairs
 from barnabas.cli.properties_file import load_properties
-from barnabas.cli.secure import is_secured, secured, write_admin_file
+from barnabas.cli.secure import ADMIN_FILE, is_secured, secured, write_admin_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -93,6 +94,7 @@ log = logging.getLogger("barnabas.cli")
     default="info",
     show_default=True,
 )
+@console_options
 def command(
     config: str | None,
     from_env: bool,
@@ -250,7 +252,10 @@ async def _serve(
     click.echo(_screen(node, config, log_format))
     settle()
     manager.ready()
-    await _until_stopped(node, stop)
+    (host, port), folder = node.address, _first_directory(config.static)
+    address = format_address("localhost" if host in ("::", "0.0.0.0") else host, port)
+    async with beside(address, folder / ADMIN_FILE if is_secured(folder) else None):
+        await _until_stopped(node, stop)
 
 
 async def _stop_after_failure(node: Node) -> None:
