@@ -11,6 +11,7 @@ CACHE := .cache
 UV_VERSION := 0.13.9
 DATA ?= ./data
 ARGS ?=
+EXAMPLE ?= flights
 # `make soak`: one folder of tests/ alone, and how long tests may begin.
 PART ?=
 MINUTES ?= 240
@@ -64,8 +65,8 @@ bench: interop-setup ## The headline figures beside Apache Kafka: benchmarks/RES
 soak: interop-setup ## The long runs: seeds, crash images, swaps (PART=sim: one folder; MINUTES=240)
 	$(PYTEST) -m soak --minutes $(MINUTES) --timeout 3600 --durations 20 tests/$(PART) $(ARGS)
 
-demo: $(VENV)/.dev ## 336,776 flights through three nodes, the leader killed half-way (examples/flights)
-	$(NATIVELY) $(BIN)/python -m examples.flights $(ARGS)
+demo: $(VENV)/.dev ## Flights through a failover; or EXAMPLE=log_aggregation, stream_processing, event_sourcing, analytics
+	$(NATIVELY) $(BIN)/python -m examples.$(EXAMPLE) $(ARGS)
 
 dist: $(VENV)/.dev ## Build the source archive and the wheels into dist/ (COMPILED=1: one for this machine, too)
 	$(BIN)/python -m build --no-isolation --outdir dist .

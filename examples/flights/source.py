@@ -98,3 +98,11 @@ class Delays:
     def means(self) -> dict[str, float]:
         """Minutes per carrier, by carrier."""
         return {name: self.minutes[name] / self.arrived[name] for name in sorted(self.minutes)}
+
+
+def table(name: str) -> list[dict[str, str]]:
+    """The rows of another table of the package: `airlines` or `weather`."""
+    with tarfile.open(fetch()) as archive:
+        file = archive.extractfile(MEMBER.replace("flights.csv.zip", f"{name}.csv"))
+        assert file is not None
+        return list(csv.DictReader(io.TextIOWrapper(file, "utf-8")))

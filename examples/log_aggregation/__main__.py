@@ -1,0 +1,148 @@
+"""Collects log files and syslog, counts errors, archives to Parquet, and kills the Connect worker."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+from collections import Counter
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pyarrow.parquet as pq
+
+from examples.demo import (
+    Demo,
+    Failure,
+    free_port,
+    is_listening,
+    parser,
+    read_text,
+    run,
+    running,
+    step,
+)
+from examples.log_aggregation.app import ALERT_AT, parse, time_in
+
+INPUT_HELP = "a log file, a folder of *.log files, or JSON lines with time, pod and log"
+BY_SYSLOG = 100
+"""How many of the last lines arrive by syslog instead of in a file."""
+Line = tuple[str, str]
+
+
+def read_lines(path: Path) -> list[Line]:
+    """Service and text of each line. The text begins with its time, as in a container's log."""
+    found = []
+    text = read_text(path)
+    moment = datetime.fromtimestamp(path.stat().st_mtime, UTC)
+    for line in filter(str.strip, text.splitlines()):
+        service, message = path.name.partition(".")[0], line
+        try:
+            entry = json.loads(line)
+            service, message = entry["pod"].rsplit("-", 2)[0], f"{entry['time']} {entry['log']}"
+        except (ValueError, TypeError, KeyError, AttributeError):
+            pass
+        if not (logged := time_in(message)):
+            message = f"{moment.isoformat()} {message}"
+        moment = logged or moment
+        found.append(
+            (
+                re.sub(r"[^\w-]", "_", service, flags=re.ASCII)[:48] or "_",
+                " ".join(message.split())[:10_000],
+            )
+        )
+    return found
+
+
+def sources(given: Path | None, demo: Demo) -> list[Path]:
+    """The files to replay: by default the node's own log and the system's."""
+    if given is None:
+        system = Path("/var/log").rglob("*.log")
+        return [demo.node.log, *(path for path in system if os.access(path, os.R_OK))]
+    return sorted(given.rglob("*.log")) if given.is_dir() else [given]
+
+
+def append(folder: Path, lines: list[Line]) -> None:
+    """Write lines as their services would."""
+    for service in {service for service, _ in lines}:
+        with (folder / f"{service}.log").open("a", encoding="utf-8") as file:
+            file.writelines(f"{text}\n" for name, text in lines if name == service)
+
+
+def send_syslog(port: int, lines: list[Line]) -> None:
+    """RFC 5424 over TCP."""
+    with socket.create_connection(("127.0.0.1", port)) as connection:
+        for service, text in lines:
+            connection.sendall(f"<14>1 - demo {service} - - - {text}\n".encode())
+
+
+def error_counts(lines: list[Line]) -> dict[str, Any]:
+    """What the application must count, by a plain loop."""
+    errors = Counter(
+        (service, f"{time_in(text):%Y-%m-%d %H:%M}")
+        for service, text in lines
+        if parse(service, text)[1]["level"] in ("ERROR", "FATAL")
+    )
+    return {
+        f"{service} {minute}": {"service": service, "minute": minute, "errors": count}
+        for (service, minute), count in errors.items()
+    }
+
+
+def archived(folder: Path) -> Counter[str]:
+    """How often each message is in the Parquet files."""
+    files = folder.rglob("*.parquet")
+    return Counter(text for file in files for text in pq.read_table(file)["message"].to_pylist())
+
+
+def main() -> None:
+    """Run the demo."""
+    options = parser(__doc__, INPUT_HELP).parse_args()
+    with running(stay=options.stay) as demo:
+        lines = [line for path in sources(options.input, demo) for line in read_lines(path)]
+        if not (lines := lines[: options.limit]):
+            raise Failure(f"{options.input} has no log lines")
+        by_size = {"retention.bytes": str(1 << 30), "segment.bytes": str(1 << 26)}
+        demo.create("log-lines", "syslog", "logs", configs=by_size)
+        demo.create("error-counts", "alerts", configs={"cleanup.policy": "compact"})
+        services, port = demo.folder / "services", free_port()
+        services.mkdir()
+        connectors = Path(__file__).with_name("connectors.yaml").read_text()
+        (demo.folder / "connectors.yaml").write_text(connectors.replace("5514", str(port)))
+        worker = demo.start(
+            *("connect", "barnabas", "connect", "run", "connectors.yaml", "--no-rest"),
+            *("-b", demo.address, "--set", "exactly.once.source.support=enabled"),
+            *("--set", "offset.storage.topic=connect-offsets"),
+            *("--set", "offset.flush.interval.ms=500"),
+            *("--set", "consumer.session.timeout.ms=6000"),
+        )
+        demo.start("streams", "examples.log_aggregation.app", demo.address)
+        logs, counts, alerts = map(demo.reader, ("logs", "error-counts", "alerts"))
+
+        step(f"Collecting {len(lines):,} lines of {len({name for name, _ in lines})} services")
+        half = len(lines) // 2
+        last = max(half, len(lines) - BY_SYSLOG)
+        append(services, lines[:half])
+        demo.wait("lines", lambda: len(logs.poll().records), half)
+        append(services, lines[half:last])
+        worker.crash()
+        demo.wait("the syslog port", lambda: is_listening(port))
+        send_syslog(port, lines[last:])
+
+        masked = Counter(parse(service, text)[1]["message"] for service, text in lines)
+        errors = error_counts(lines)
+        alarming = {key: row for key, row in errors.items() if row["errors"] >= ALERT_AT}
+        demo.expect("messages", lambda: Counter(e["message"] for e in logs.poll().records), masked)
+        demo.expect("error counts", lambda: counts.poll().latest, errors)
+        demo.expect("alerts", lambda: alerts.poll().latest, alarming)
+        demo.expect("archived messages", lambda: archived(demo.folder / "archive"), masked)
+        print(f"    secrets masked in {sum(text not in masked for _, text in lines):,} lines")
+        search = "select service, level, message[:100] as message from logs where {} limit 5"
+        demo.show("Search by text", search.format("message ilike '%error%'"))
+        if trace := next((entry["trace"] for entry in logs.records if entry["trace"]), None):
+            demo.show("Search by trace id", search.format(f"trace = '{trace}'"))
+
+
+run(main)
