@@ -13,10 +13,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, TypeVar
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 import msgspec
 from rich.console import Console
@@ -171,8 +173,8 @@ class Demo:
         self.producer = stack.enter_context(Producer(bootstrap_servers=self.address))
         port = free_port()
         self.console = f"http://localhost:{port}"
-        # TMP self.start("console", "barnabas", "console", "-b", self.address, "--port", port)
-        # TMP self.wait("starting the console", lambda: is_listening(port))
+        self.start("console", "barnabas", "console", "-b", self.address, "--port", port)
+        self.wait("starting the console", lambda: is_listening(port))
         print(f"Node: {self.address}   Console: {self.console}", flush=True)
 
     def start(self, name: str, *arguments: object) -> Process:
@@ -241,19 +243,28 @@ class Demo:
                 raise Failure(f"{what} differ from the source:\n{wrong}")
             print(f"    equal to the source: {len(expected):,} {what}")
 
-    def link(self, query: str, view: str = "table") -> str:
-        """The address at which the console shows a query and keeps it fresh."""
-        return f"{self.console}/sql?{urlencode({'q': query, 'view': view})}"
+    def link(self, *panels: tuple[str, str, str]) -> str:
+        """The console's address for a dashboard. A panel is a title, a query and a view."""
+        fields = [
+            (n, v)
+            for title, q, view in panels
+            for n, v in (("q", q), ("view", view), ("title", title))
+        ]
+        return f"{self.console}/#/sql?{urlencode([*fields, ('refresh', '0.5')])}"
 
-    def ask_console(self, query: str) -> list[list[Any]]:
+    def ask_console(self, query: str) -> Any:
         """A query's rows, by the route that the console's page uses."""
-        from barnabas.sql import query as q
-
-        return [list(r.values()) for r in q(query, bootstrap_servers=self.address).to_pylist()]
+        headers = {"X-Requested-With": "barnabas", "Content-Type": "application/json"}
+        with closing(HTTPConnection(urlsplit(self.console).netloc, timeout=STALL_SECONDS)) as http:
+            http.request("POST", "/api/sql", msgspec.json.encode({"sql": query}), headers)
+            response = http.getresponse()
+            if response.status != HTTPStatus.OK:
+                raise Failure(f"the console refused a query: {response.read().decode()}")
+            return msgspec.json.decode(response.read())["rows"]
 
     def show(self, title: str, query: str, view: str = "table") -> None:
         """Print a query's result, and its address in the console."""
-        print(f"\n{title}: {self.link(query, view)}", flush=True)
+        print(f"\n{title}: {self.link((title, query, view))}", flush=True)
         command = [sys.executable, "-m", "barnabas", "sql", query, "-b", self.address]
         if subprocess.run(command, check=False).returncode:
             raise Failure(f"this query failed: {query}")

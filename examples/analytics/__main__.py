@@ -70,8 +70,8 @@ def main() -> None:
         replay(demo, flights[:1], given.rate, stop)
         results = demo.reader("figures")
         demo.wait("the first figure", lambda: len(results.poll().records))
-        print(f"\nTop ten, live: {demo.link(TOP_TEN, 'bar')}")
-        print(f"\nMean delay, live: {demo.link(OVER_TIME, 'line')}")
+        dashboard = demo.link(("Top ten", TOP_TEN, "bar"), ("Mean delay", OVER_TIME, "line"))
+        print(f"\nThe dashboard: {dashboard}", flush=True)
 
         def visible() -> int:
             ((total,),) = demo.ask_console(TOTAL)

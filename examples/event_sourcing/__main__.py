@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from barnabas.sql import query
-
 from examples.demo import Demo, Failure, parser, read_csv, run, running, step
 from examples.event_sourcing.app import NEW, decide, fold
 from examples.flights.departures import departures, milliseconds
