@@ -2,6 +2,7 @@
 
 Each worker is distributed and runs Kafka's file source, then its file sink, over lines of 100
 bytes. CPU is the worker's alone. The first round warms the JVM; the best later one is shown.
+With --capture it reads a PostgreSQL table instead, and Java's worker runs Debezium.
 """
 
 from __future__ import annotations
@@ -13,9 +14,14 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from barnabas.admin import NewTopic, OffsetSpec
+from barnabas.sync import Admin
+from tests.connect.sql_checks import sql
+from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import STRING, WorkerProcess
-from tests.interop.kafka import BarnabasProcess
+from tests.interop.kafka import REPOSITORY, BarnabasProcess
 
+JVM = ("-Xms256m", "-Xmx2g")
 CONVERTERS = {"String": STRING, "JSON envelope": "org.apache.kafka.connect.json.JsonConverter"}
 
 
@@ -59,7 +65,7 @@ def copy(worker: WorkerProcess, name: str, converter: str, lines: Path) -> list[
 
 def measure(kind: str, address: str, lines: Path, count: int, rounds: int) -> dict[str, float]:
     began = time.monotonic()
-    with WorkerProcess(kind, address, kind, lines.parent, jvm=("-Xms256m", "-Xmx2g")) as worker:
+    with WorkerProcess(kind, address, kind, lines.parent, jvm=JVM) as worker:
         wait(lambda: worker.answers("/"), 0.02)
         found = {"first REST answer, s": time.monotonic() - began}
         found["first REST answer, CPU-s"] = cpu_seconds(worker)
@@ -75,21 +81,59 @@ def measure(kind: str, address: str, lines: Path, count: int, rounds: int) -> di
     return found
 
 
+def capture(kind: str, address: str, folder: Path, count: int) -> dict[str, float]:
+    """A snapshot of `count` rows, then as many inserts from the log, as JSON without envelope."""
+    fill = "INSERT INTO t SELECT k, k, md5(k::text), 1.5, now() FROM generate_series({}, {}) k"
+    jars, found = REPOSITORY / ".cache" / "connect" / "libs", {}
+    with (
+        Postgres() as server,
+        WorkerProcess(kind, address, kind, folder, jvm=JVM, jars=jars) as worker,
+        Admin(bootstrap_servers=address) as admin,
+    ):
+        name = server.database()
+        url, partition = server.url(name), (f"{name}.public.t", 0)
+        columns = "id int PRIMARY KEY, n bigint, note text, price numeric(9,2), at timestamptz"
+        sql(url, f"CREATE TABLE t ({columns})", fill.format(1, count))
+        admin.create_topics([NewTopic(partition[0], 1, 1)])
+        config = server.capture(name)
+        for part in ("key", "value"):
+            config[f"{part}.converter"] = CONVERTERS["JSON envelope"]
+            config[f"{part}.converter.schemas.enable"] = "false"
+        worker.ready()
+        for phase, total in (("snapshot", count), ("stream", 2 * count)):
+            before = cpu_seconds(worker)
+            if phase == "snapshot":
+                worker.create("capture", config)
+            else:
+                sql(url, fill.format(count + 1, total))
+            end = {partition: OffsetSpec.LATEST}
+            wait(lambda: admin.list_offsets(end)[partition].offset >= total)  # noqa: B023
+            found[f"change capture, {phase}, rows per CPU-s"] = count / (
+                cpu_seconds(worker) - before
+            )
+    return found
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--lines", type=int, default=1_000_000)
+    parser.add_argument("--capture", type=int, metavar="ROWS")
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--only", choices=("ours", "java"))
     arguments = parser.parse_args()
     kinds = [arguments.only] if arguments.only else ["ours", "java"]
     with tempfile.TemporaryDirectory() as name:
         lines = Path(name) / "lines.txt"
-        lines.write_text("".join(f"{n:010} {'x' * 88}\n" for n in range(arguments.lines)))
+        count = 0 if arguments.capture else arguments.lines
+        lines.write_text("".join(f"{n:010} {'x' * 88}\n" for n in range(count)))
         with BarnabasProcess(
             Path(name) / "node", {"group.initial.rebalance.delay.ms": "0"}
         ) as node:
             columns = [
-                measure(k, node.address, lines, arguments.lines, arguments.rounds) for k in kinds
+                capture(k, node.address, lines.parent, arguments.capture)
+                if arguments.capture
+                else measure(k, node.address, lines, arguments.lines, arguments.rounds)
+                for k in kinds
             ]
     print(f"| measure | {' | '.join(kinds)} |\n|---|{'--:|' * len(kinds)}")
     for title in columns[0]:

@@ -6,11 +6,21 @@ import sys
 
 import pytest
 
+from barnabas.cli.main import run
 from barnabas.connect import ConfigError, Setting, Source
 from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
-from tests.connect.workers import LocalWorker, distributed, eventually, read_topic, unique
+from barnabas.testing import Broker
+from tests.connect.workers import (
+    LocalWorker,
+    collected,
+    distributed,
+    eventually,
+    read_topic,
+    unique,
+)
+from tests.e2e import test_security as secured
 
 SOURCE = {"name": "n", "connector.class": "FileStreamSource", "topic": "t"}
 FILE_PROVIDER = {
@@ -207,3 +217,30 @@ def test_a_wrong_config_is_refused_with_the_field_and_the_nearest_name(changes, 
 def test_settings_that_only_java_knows_are_reported_but_not_refused():
     spec = load(SOURCE | {"max.queue.size": "1"}, WorkerConfig({}), Plugins(), validate=True)
     assert (spec.problems, spec.unknown) == ([], ["max.queue.size"])
+
+
+def test_tls_and_a_login_reach_every_client_and_the_other_worker(tmp_path, logins):
+    (tmp_path / "ca.pem").write_text(secured.CA.certificate)
+    (tmp_path / "rest.pem").write_text(secured.NODE.key + secured.NODE.certificate)
+    https = {
+        "listeners": "https://127.0.0.1:0",
+        "listeners.https.ssl.keystore.location": tmp_path / "rest.pem",
+        "listeners.https.ssl.truststore.location": tmp_path / "ca.pem",
+    }
+    with Broker(secured.node("SASL_SSL", group_initial_rebalance_delay_ms=0)) as broker:
+        settings = distributed("tls") | secured.client(broker) | https | logins
+        address, name = broker.bootstrap_servers, unique("tls")
+        with LocalWorker(address, settings), LocalWorker(address, settings) as other:
+            options = [
+                "--url",
+                other.url,
+                "--user",
+                "ann:s3cret-word",
+                "--ca-file",
+                f"{tmp_path}/ca.pem",
+            ]
+            counting = {"name": "in", "connector.class": "Counter", "topic": name}
+            collecting = {"name": name, "connector.class": "Collector", "topics": name}
+            (tmp_path / "c.json").write_text(json.dumps([counting, collecting]))
+            assert run(["connect", "create", str(tmp_path / "c.json"), *options]) == 0
+            assert collected(name, 100)[:100] == [f"0:{number}" for number in range(100)]

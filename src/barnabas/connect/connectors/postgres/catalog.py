@@ -155,7 +155,7 @@ class Catalog:
             " FROM pg_publication_tables WHERE pubname = %s ORDER BY 2, 3",
             self._config["publication.name"],
         )
-        return [Relation(*each, []) for each in tables if self.captures(*each[1:])]
+        return [Relation(oid, s, t, []) for oid, s, t in tables if self.captures(s, t)]
 
     def with_columns(self, relation: Relation) -> Relation:
         """A relation as the log would describe it, which is without generated columns."""
@@ -165,7 +165,7 @@ class Catalog:
             " AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum",
             relation.oid,
         )
-        return relation._replace(columns=[Column(*each, each[0] in key) for each in columns])
+        return relation._replace(columns=[Column(n, oid, mod, n in key) for n, oid, mod in columns])
 
     def _primary_key(self, oid: int) -> list[str]:
         found = self.rows(

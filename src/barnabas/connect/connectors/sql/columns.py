@@ -126,6 +126,7 @@ def _temporal(name: str | None, dialect: str, zone: tzinfo) -> Target | None:
 
 
 def _decimal(schema: Schema, dialect: str) -> Target:
+    exact: Callable[[Any], Any]
     if schema.name == DECIMAL_NAME:
         scale, exact = max(logical.scale_of(schema), 0), lambda value: value
         precision = max(int(schema.parameters.get("connect.decimal.precision", 65)), scale)

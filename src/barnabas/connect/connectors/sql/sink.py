@@ -176,7 +176,7 @@ class SqlSink(Sink):
             raise DataError("a field of the primary key is null")
         row = dict(zip(layout.keys, key, strict=True))
         for name in layout.values if value is not None else ():
-            item = value.get(name)
+            item = record.value.get(name)
             if name not in targets:
                 continue
             if kind != "insert" and isinstance(item, str | bytes | list) and item in _PLACEHOLDERS:
