@@ -96,4 +96,25 @@ BUILT_IN = (
         "barnabas.connect.connectors.mirror_checkpoints",
         "MirrorHeartbeat",
     ),
+    Plugin(
+        "source",
+        "io.confluent.connect.jdbc.JdbcSourceConnector",
+        "barnabas.connect.connectors.sql.source",
+        "SqlSource",
+        ("SqlSource",),
+    ),
+    Plugin(
+        "sink",
+        "io.confluent.connect.jdbc.JdbcSinkConnector",
+        "barnabas.connect.connectors.sql.sink",
+        "SqlSink",
+        ("SqlSink",),
+    ),
+    Plugin(
+        "source",
+        "io.debezium.connector.postgresql.PostgresConnector",
+        "barnabas.connect.connectors.postgres.source",
+        "PostgresSource",
+        ("PostgresSource",),
+    ),
 )
