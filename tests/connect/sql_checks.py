@@ -60,7 +60,7 @@ def every_type_goes_in_and_comes_out(url):
     with SourceHarness("io.confluent.connect.jdbc.JdbcSourceConnector", config) as source:
         (record,) = source.read()
     assert record.topic == "db-all.types"
-    assert record.value | {"price": Decimal(record.value["price"])} == value
+    assert record.value | {"price": Decimal(record.value["price"])} == value, record.value
 
 
 def upserts_deletes_and_a_new_column_end_in_the_last_state(url):

@@ -105,25 +105,24 @@ class Postgres(Server):
 
 
 class MariaDb(Server):
-    first = "mysql"
+    """Without grant tables it needs no installation, which is slow."""
+
+    first = "information_schema"
 
     def initialise(self):
         if not Path("/usr/sbin/mariadbd").exists():
             absent("MariaDB")
-        self.options = [
-            "--no-defaults",
-            f"--datadir={self.folder}/data",
-            "--innodb-log-file-size=8M",
-        ]
-        return ["mariadb-install-db", *self.options, "--auth-root-authentication-method=normal"]
+        return ["mkdir", self.folder / "data"]
 
     def command(self):
-        places = (f"--socket={self.folder}/socket", f"--pid-file={self.folder}/pid")
-        network = (f"--bind-address={HOST}", f"--port={self.port}")
-        return ["/usr/sbin/mariadbd", *self.options, *places, *network]
+        places = (f"--{name}={self.folder}/{name}" for name in ("socket", "pid-file"))
+        network = (f"--bind-address={HOST}", f"--port={self.port}", "--skip-grant-tables")
+        quick = ("--innodb-log-file-size=8M", "--debug-no-sync")
+        data = f"--datadir={self.folder}/data"
+        return ["/usr/sbin/mariadbd", "--no-defaults", data, *places, *network, *quick]
 
     def create(self, name):
-        sql(self.url("mysql"), f"CREATE DATABASE {name} CHARACTER SET utf8mb4")
+        sql(self.url(self.first), f"CREATE DATABASE {name} CHARACTER SET utf8mb4")
 
     def url(self, database):
         return f"jdbc:mariadb://{HOST}:{self.port}/{database}?user=root"

@@ -84,6 +84,9 @@ def reader(schema: Schema, zone: tzinfo) -> Callable[[Any], Any] | None:
         return lambda value: bytes(value) if isinstance(value, memoryview) else value
     if schema.name == DECIMAL_NAME:
         return lambda value: Decimal(value) if isinstance(value, int) else value
+    if schema.type in ("float64", "int32", "int64") and schema.name is None:
+        number = float if schema.type == "float64" else int
+        return lambda value: number(value) if isinstance(value, Decimal) else value
     return as_text if schema.type == "string" else None
 
 

@@ -241,8 +241,9 @@ class SqlSink(Sink):
             if not self.config["auto.create"]:
                 raise ConnectError(f"there is no table {name!r}; create it or set auto.create=true")
             connection.execute(sa.schema.CreateTable(table, if_not_exists=True))
-            inspector.clear_cache()
-        present = [column["name"] for column in inspector.get_columns(name, schema)]
+        nothing = sa.select(sa.text("*")).select_from(table).where(sa.false())
+        with connection.execute(nothing) as result:
+            present = list(result.keys())
         known = {each.lower(): each for each in present} | {each: each for each in present}
         actual = {field: known.get(field) or known.get(field.lower(), "") for field in targets}
         for column in made:
@@ -262,6 +263,8 @@ class SqlSink(Sink):
     def _write(self, table: Any, layout: _Layout, changes: Sequence[_Change]) -> DataError | None:
         """Apply changes in one transaction; the error if the database refuses their data."""
         keys, size = list(layout.keys), self.config["batch.size"]
+        if self._dialect == "mysql" and any("%" in column.name for column in table.columns):
+            size = 1  # PyMySQL's form for many rows mangles such names
         if self.config["insert.mode"] == "upsert":
             changes = _last_per_key(changes)
         try:
@@ -296,7 +299,8 @@ class SqlSink(Sink):
         insert = require(f"sqlalchemy.dialects.{self._dialect}", "jdbc").insert(table)
         others = [name for name in table.c.keys() if name not in keys] or keys  # noqa: SIM118
         if self._dialect == "mysql":
-            return insert.on_duplicate_key_update({name: insert.inserted[name] for name in others})
+            # Not `insert.inserted`, which escapes a % in a name twice.
+            return insert.on_duplicate_key_update({n: sa.func.values(table.c[n]) for n in others})
         changed = {table.c[name]: insert.excluded[name] for name in others}
         return insert.on_conflict_do_update(index_elements=[table.c[k] for k in keys], set_=changed)
 

@@ -92,6 +92,7 @@ class SqlSource(Source):
 
     def start(self) -> None:
         """Connect, and find the stored offsets."""
+        self._queriers: deque[_Querier] = deque()
         with explained():
             self._connection = open_engine(self.config, self.context).connect()
         tables = json.loads(self.config.raw["tables"])
@@ -112,8 +113,9 @@ class SqlSource(Source):
     def stop(self) -> None:
         """Disconnect."""
         if self._connection is not None:
-            with suppress(sa.exc.SQLAlchemyError):
-                self._connection.close()
+            with suppress(Exception), self._connection:  # it may be broken already
+                for querier in self._queriers:
+                    querier.close()
 
 
 def _chosen_tables(config: Config, context: Context) -> list[str]:
@@ -142,6 +144,11 @@ def _chosen_tables(config: Config, context: Context) -> list[str]:
     if not chosen:
         raise ConnectError(f"no table of the schema {schema} matches; it has {len(names)} tables")
     return chosen
+
+
+def _unescape(_inspector: Any, _table: Any, column: dict[str, Any]) -> None:
+    """SQLAlchemy leaves the backticks of MySQL's column names doubled."""
+    column["name"] = column["name"].replace("``", "`")
 
 
 class _Querier:
@@ -174,6 +181,10 @@ class _Querier:
     def finished(self) -> bool:
         """Whether no query is open."""
         return self._result is None
+
+    def close(self) -> None:
+        if self._result is not None:
+            self._result.close()
 
     def is_due(self) -> bool:
         return self._result is not None or monotonic_ms() >= self._due_ms
@@ -244,8 +255,12 @@ class _Querier:
         """The table as it is now, so that new columns appear."""
         schema, best_fit = self._config["schema.pattern"], self._config["numeric.mapping"] != "none"
         options = {"autoload_with": self._connection, "resolve_fks": False, "schema": schema}
+        if self._dialect == "mysql":
+            options["listeners"] = [("column_reflect", _unescape)]
         table = sa.Table(self._table, sa.MetaData(), **options)
         for column in table.columns:
+            if isinstance(column.type, sa.Float):  # else MySQL's DOUBLE is rounded to ten places
+                column.type = sa.Float()
             found = columns.schema_of_type(column.type, self._dialect, best_fit)
             self._types[column.name] = found.as_optional(column.nullable)
         return table
