@@ -64,7 +64,7 @@ class ZooKeeperMode:
         formatted = await self._ports.executor.run(self._read_directories)
         found = await self._tree.reach(partial(self._find_cluster, formatted, wanted))
         if not settings.identified:
-            log.info(
+            log.warning(
                 "no login to ZooKeeper: whoever reaches it can read and change this cluster's "
                 "metadata, SCRAM keys included. Set %s and %s before the first start to prevent it.",
                 USERNAME,

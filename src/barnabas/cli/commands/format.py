@@ -101,6 +101,12 @@ def command(
     --standalone or --initial-controllers.
     """
     node = _config(config, data)
+    if node.zookeeper is not None:
+        raise Failure(
+            "A broker on ZooKeeper needs no formatting.",
+            Exit.USAGE,
+            "Start it with `barnabas start --config FILE`.",
+        )
     levels = _levels(release, features, dynamic=not node.quorum_voters)
     choices = [alone, initial_controllers is not None, joining]
     if node.quorum_voters and any(choices):

@@ -72,7 +72,8 @@ def open_directories(
         metadata = LogDirectory(disk, config.metadata_log_dir)
     directories = Directories(logs, metadata, "")
     if config.zookeeper is not None:
-        directories.metadata = metadata = logs[0]
+        # No directory holds a metadata log, so any formatted one can stand for the node.
+        directories.metadata = metadata = next(filter(_is_formatted, logs), logs[0])
     else:
         for directory in directories.all:
             refuse_zookeeper_directory(directory)
@@ -232,6 +233,13 @@ def refuse_zookeeper_directory(directory: LogDirectory) -> None:
             "changed. Move that cluster with `barnabas zookeeper import`, or choose an empty "
             "directory."
         )
+
+
+def _is_formatted(directory: LogDirectory) -> bool:
+    try:
+        return directory.read_meta() is not None
+    except OSError:
+        return False
 
 
 def _mark_zookeeper(directory: LogDirectory) -> None:
