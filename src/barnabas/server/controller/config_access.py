@@ -90,9 +90,14 @@ async def for_controller(
     return left, settled
 
 
+def _for_controller(request: Request) -> bool:
+    """On ZooKeeper, forwarded requests arrive on a broker's listener."""
+    return request.connection.on_controller or request.origin is not None
+
+
 def _check(broker: Broker, request: Request, resource: Resource, *, incremental: bool) -> None:
     kind, name = resource.resource_type, resource.resource_name
-    on_controller = request.connection.on_controller
+    on_controller = _for_controller(request)
     if kind not in KNOWN_TYPES or (kind == BROKER_LOGGER and not incremental):
         if on_controller and incremental:
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"Unknown resource type {kind}.")
@@ -176,7 +181,7 @@ async def decide(
         decision = change(part, image)
         return decision._replace(response=decision.response.responses)
 
-    if not (broker.metadata.active or request.connection.on_controller):
+    if not (broker.metadata.active or _for_controller(request)):
         try:
             forwarded = await _forward(broker, request, message, change)
         except KafkaError as error:
