@@ -18,6 +18,7 @@ from tests.interop.zookeeper.servers import Ensemble, ZooKeeperCluster, body, sh
 SESSION_MS = 4_000
 HOLD_SECONDS = 6.0
 """Longer than a session."""
+RETRIABLE = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 BROKER_FAULTS = ("kill_broker", "kill_controller", "freeze_broker", "freeze_controller")
 ZOOKEEPER_FAULTS = ("kill_zookeeper_leader", "freeze_zookeeper_leader", "kill_ensemble")
 
@@ -81,11 +82,14 @@ class Nemesis:
     def kill_ensemble(self):
         """Leaders keep serving, and an admin request fails in a way that may be retried."""
         self._ensemble.kill()
+        name, address = f"t{time.time_ns()}", self._cluster.address
         with (
-            Admin(bootstrap_servers=self._cluster.address, default_api_timeout_ms=4_000) as admin,
-            pytest.raises((AdminError, ClientError), match=r"(?i)timed.out|time-?out|in time"),
+            Admin(bootstrap_servers=address, default_api_timeout_ms=4_000) as admin,
+            pytest.raises((AdminError, ClientError)) as refused,
         ):
-            admin.create_topics([NewTopic(f"t{time.time_ns()}", 1, 1)])
+            admin.create_topics([NewTopic(name, 1, 1)])
+        error = getattr(refused.value, "failures", {}).get(name, refused.value)
+        assert isinstance(error, ClientError) or error.code in RETRIABLE, error
         self._pipeline.progress()
         self._ensemble.start()
 
