@@ -13,6 +13,7 @@ import pytest
 
 from barnabas.cli.doctor import configuration, machine, running
 from barnabas.cli.doctor.findings import Finding, Level
+from barnabas.cli.doctor.security import judge_security
 from barnabas.client.admin.cluster import BrokerDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource, ConfigSynonym
 from barnabas.client.admin.storage import LogDirDescription
@@ -75,12 +76,13 @@ def test_listeners_that_others_reach() -> None:
     assert bad(configuration.judge_listeners(config())) == []
     everywhere = "PLAINTEXT://:9092,CONTROLLER://localhost:9093"
     found = list(configuration.judge_listeners(config(listeners=everywhere)))
-    assert bad(found) == [(Level.WARNING, "listeners")]
+    assert bad(found) == []
     assert "clients are told the address that they have reached" in texts(found)
     loopback = config(listeners=everywhere, advertised_listeners="PLAINTEXT://localhost:9092")
     assert "their own machine" in texts(configuration.judge_listeners(loopback))
     controller = config(listeners="PLAINTEXT://localhost:9092,CONTROLLER://[::]:9093")
-    assert "the controller is reachable" in texts(configuration.judge_listeners(controller))
+    for exposed in (config(listeners=everywhere), controller):
+        assert [level for level, _ in bad(judge_security(exposed, 0))] == [Level.WARNING]
     metrics = config(barnabas_metrics_listener=":9404")
     assert "metrics are readable" in texts(configuration.judge_listeners(metrics))
 

@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.groups.shard import GroupShard
 from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
-from barnabas.server.coordinators.markers import Marker, _append
+from barnabas.server.coordinators.markers import Marker, Sender, _append
 from barnabas.server.scheduling import scheduler
 from barnabas.server.scheduling.chunking import AT_ONCE
 from barnabas.wire.errors import ErrorCode
@@ -107,7 +107,12 @@ def test_what_comes_behind_the_marker_is_refused(monkeypatch: pytest.MonkeyPatch
 
         def end() -> None:
             marker = Marker(*x.who, False, 0, 1)
-            assert _append(s.broker, s.hosted(CONSUMER_OFFSETS, number), marker) is NONE
+            assert (
+                _append(
+                    s.broker, s.hosted(CONSUMER_OFFSETS, number), marker, Sender.OWN_COORDINATOR
+                )
+                is NONE
+            )
 
         monkeypatch.setattr(scheduler, "MAX_CHECKS", 1)
         monkeypatch.setattr(scheduler, "MAX_DEFERRED", 1)
