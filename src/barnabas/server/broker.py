@@ -103,8 +103,8 @@ class Broker:
             config.get_int("max.incremental.fetch.session.cache.slots"), ports.random.below
         )
         self.producer_ids = ProducerIdAllocator(self._allocate_producer_ids)
-        self.producer_room = ProducerStateLimit(self)
-        self.partitions.on_open = self.producer_room.watch
+        self.producer_state_limit = ProducerStateLimit(self)
+        self.partitions.on_open = self.producer_state_limit.watch
         self.fetch_max_bytes = config.get_int("fetch.max.bytes")
         queued = config.get_int("queued.max.request.bytes")
         #: What the connections of each traffic class may hold together, and the clients' share.

@@ -144,7 +144,7 @@ def _append(broker: Broker, hosted: HostedPartition, marker: Marker, sender: Sen
     )
     if code:
         return ErrorCode(code)
-    if not broker.producer_room.admit_marker(
+    if not broker.producer_state_limit.admit_marker(
         hosted,
         marker.producer_id,
         own=sender is Sender.OWN_COORDINATOR,
