@@ -1,15 +1,19 @@
 """SQL over topics, against a real node."""
 
+import base64
 import json
 
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
+from google.protobuf import duration_pb2
 
 from barnabas.cli.commands.sql import command
+from barnabas.serialization import Avro, Context, RegistryClient, header
 from barnabas.sql import NoFields, Session, SqlError, UnknownTopic, query, spool
 from barnabas.sync import Producer
 from barnabas.testing import Broker
+from tests.registry import Registry
 
 
 @pytest.fixture(scope="module")
@@ -145,3 +149,23 @@ def test_the_command_writes_each_format(broker, tmp_path):
     assert run().split() == ["country", "total", "=1+1", "-5"]
     run("--file", str(tmp_path / "out.parquet"))
     assert pq.read_table(tmp_path / "out.parquet").to_pylist() == expected
+
+
+def test_registry_values_are_decoded(broker):
+    fields = [{"name": "seconds", "type": "long"}]
+    schema = json.dumps({"type": "record", "name": "Span", "fields": fields})
+    descriptor = base64.b64encode(
+        duration_pb2.DESCRIPTOR.serialized_pb.replace(b"google.", b"our_ow.")
+    )
+    with Registry() as registry:
+        avro = Avro(RegistryClient(registry.url), schema)
+        values = [avro.serialize({"seconds": 1}, Context("typed", "value"))]
+        registry.schemas.append({"schemaType": "PROTOBUF", "schema": descriptor.decode()})
+        registry.schemas.append({"schemaType": "JSON", "schema": "{}"})
+        values.append(header(2) + b"\0" + duration_pb2.Duration(seconds=20).SerializeToString())
+        values += [header(3) + b'{"seconds": 300}', header(99) + b"?", header(1)]
+        send(broker, "typed", values)
+        options = {"bootstrap_servers": broker.bootstrap_servers, "schema_registry": registry.url}
+        with Session(**options) as decoding:
+            result = decoding.execute("select sum(seconds) s from typed")
+            assert (result.table().to_pylist(), result.unparsed) == ([{"s": 321}], {"typed": 2})
