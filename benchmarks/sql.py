@@ -30,7 +30,10 @@ def order(number):
 def main(records):
     values = [order(number) for number in range(ROUND)]
     rounds = records // ROUND
-    with tempfile.TemporaryDirectory() as data, Broker(directory=data) as broker:
+    with (
+        tempfile.TemporaryDirectory() as data,
+        Broker({"barnabas.ack.mode": "page-cache"}, directory=data) as broker,
+    ):
         broker.create_topic("orders", 6)
         with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
             for _ in range(rounds):

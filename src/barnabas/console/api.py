@@ -18,7 +18,7 @@ from barnabas.client.producer.api import Producer
 from barnabas.console import overview, services
 from barnabas.console.config import ConsoleConfig
 from barnabas.console.errors import ConsoleError
-from barnabas.console.monitor import Monitor
+from barnabas.console.monitor import Monitor, partial_results
 from barnabas.console.records import Browse, Browser, shown
 from barnabas.console.sql_pool import Query, SqlPool
 
@@ -280,7 +280,8 @@ class Api:
     async def reset_offsets(self, request: Reset) -> None:
         """Commit the offsets of a preview."""
         admin, name = self._monitor.admin, request.name
-        if (await admin.describe_consumer_groups([name]))[name].members:
+        found = await partial_results(admin.describe_consumer_groups([name]))  # it may be new
+        if name in found and found[name].members:
             raise ConsoleError("The group has members. Stop them, then reset its offsets.", 409)
         offsets = {(topic, partition): at for topic, partition, at in request.offsets}
         await admin.alter_consumer_group_offsets(name, offsets)
