@@ -108,6 +108,8 @@ class Monitor:
                     await sample()
                 except (*CLIENT_ERRORS, ConsoleError) as error:
                     _log.debug("A sample failed: %s", error)
+                except Exception:
+                    _log.exception("A sample failed.")
             # A large cluster is sampled less often, so that requests still get the loop.
             await asyncio.sleep(max(pause_s, 5 * (time.thread_time() - began)))
 
@@ -122,7 +124,8 @@ class Monitor:
             names = await admin.list_topics(list_internal=True, timeout_ms=_TIMEOUT_MS)
             topics = await partial_results(admin.describe_topics(names, timeout_ms=_TIMEOUT_MS * 4))
         except (*CLIENT_ERRORS, TimeoutError) as error:
-            self.error = f"The cluster cannot be reached: {str(error) or 'no answer in time'}"
+            reason = str(error).rstrip(".") or "no answer in time"
+            self.error = f"The cluster cannot be reached: {reason}."
         else:
             self._note_brokers(description)
             self._note_partitions(topics)

@@ -75,7 +75,7 @@ class SqlPool:
         limit = self._config.sql_timeout_s
         try:
             async with asyncio.timeout(limit), self._slots:
-                worker = self._idle.pop() if self._idle else await self._start()
+                worker = await self._take()
                 try:
                     response = await self._exchange(worker, query)
                 except BaseException:
@@ -91,6 +91,14 @@ class SqlPool:
         if response.startswith(b'{"error"'):
             raise ConsoleError(json.loads(response)["error"])
         return response
+
+    async def _take(self) -> _Worker:
+        while self._idle:
+            worker = self._idle.pop()
+            if worker.process.returncode is None:
+                return worker
+            await worker.kill()
+        return await self._start()
 
     async def _exchange(self, worker: _Worker, query: Query) -> bytes:
         options = {

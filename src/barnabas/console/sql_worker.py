@@ -26,7 +26,7 @@ _CSV_ROWS: Final = 100_000
 _EXACT_IN_JAVASCRIPT: Final = range(-(2**53), 2**53)
 
 
-def _peak_bytes() -> int:
+def _resident_bytes() -> int:
     if sys.platform == "linux":  # there, getrusage starts at the parent's size
         with open("/proc/self/statm") as statm:
             return int(statm.read().split()[1]) * resource.getpagesize()
@@ -37,7 +37,7 @@ def _peak_bytes() -> int:
 def _watch(limit_bytes: int, directory: str) -> None:
     parent = os.getppid()
     while os.getppid() == parent:
-        if _peak_bytes() > limit_bytes:
+        if _resident_bytes() > limit_bytes:
             os._exit(OUT_OF_MEMORY)
         time.sleep(0.02)
     shutil.rmtree(directory, ignore_errors=True)

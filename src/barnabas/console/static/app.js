@@ -45,7 +45,7 @@ async function watchStatus() {
   try {
     const status = await api("status");
     document.body.classList.toggle("read-only", status.read_only);
-    render(banner, status.error && `${status.error} The console keeps trying.`.replace(/([^.]) The console/, "$1. The console"));
+    render(banner, status.error && `${status.error} The console keeps trying.`);
     render(document.querySelector("footer"), status.read_only && h("p", "Read-only"), h("div", status.bootstrap.replaceAll(",", " ")), h("div", `Version ${status.version}`));
   } catch (error) {
     render(banner, error.message);
