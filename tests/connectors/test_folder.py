@@ -192,3 +192,10 @@ def test_parquet_keeps_its_types(tmp_path):
 def test_wrong_configs(tmp_path, more, text):
     with pytest.raises(ConfigError, match=text):
         folder(tmp_path, **more)
+
+
+def test_warns_of_a_total_row_and_of_a_file_without_rows(tmp_path, caplog):
+    (tmp_path / "empty.csv").write_text("")
+    assert len(read(tmp_path, "a.csv", "id,n\na,1\nTotal,1\n")[0]) == 2
+    assert "a.csv: line 3 looks like a total" in caplog.text
+    assert "empty.csv has no rows" in caplog.text

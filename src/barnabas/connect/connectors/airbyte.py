@@ -9,7 +9,7 @@ from typing import Any
 from barnabas.connect.config import suggestion
 from barnabas.connect.connector import position_key
 from barnabas.connect.connectors.programs import Program, ProgramSource
-from barnabas.connect.errors import ConnectError
+from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Batch, Record
 from barnabas.serialization.json_text import loaded
 
@@ -45,7 +45,7 @@ class AirbyteSource(ProgramSource):
                     program.note(_error_text(message))
                     streams = message["catalog"]["streams"]
             if self.context.stopping.is_set() or time.monotonic() > deadline:
-                raise TimeoutError(f"{self.config['command']} did not list its streams in time")
+                raise Unavailable(f"{self.config['command']} did not list its streams in time")
         self.stop()
         if streams is None:
             raise ConnectError(

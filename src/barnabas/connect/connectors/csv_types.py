@@ -93,7 +93,9 @@ class CellReader:
             whole = whole.replace(grouped[1], "")
         plain = whole + ("." if point else "") + fraction
         if "." in whole or not _PLAIN.fullmatch(plain):
-            raise DataError(f"it is not a number with {mark!r} as its decimal separator")
+            raise DataError(
+                f"it is not a number like -1234{mark}5; see csv.null.values and csv.decimal.separator"
+            )
         return Decimal(plain)
 
     def _decimal_mark(self, text: str) -> str:

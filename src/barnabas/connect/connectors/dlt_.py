@@ -12,7 +12,7 @@ from barnabas.connect.config import Config, Setting, suggestion
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.stores import local_path
 from barnabas.connect.connectors.warehouse import Changes, WarehouseSink, table_settings
-from barnabas.connect.errors import ConfigError, ConnectError, require
+from barnabas.connect.errors import ConfigError, ConnectError, Unavailable, require
 from barnabas.connect.records import Batch
 
 DELETED: Final = "_deleted"
@@ -122,11 +122,11 @@ class DltSink(WarehouseSink):
 
 
 def _failure(error: BaseException) -> Exception:
-    """`ConnectionError` restarts the task, and with it the pipeline's half-done load."""
+    """`Unavailable` restarts the task, and with it the pipeline's half-done load."""
     cause: BaseException | None = error
     names = set()
     while cause is not None:
         names |= {kind.__name__ for kind in type(cause).__mro__}
         cause = cause.__cause__
     passing = names & {"TransientException", "ConnectionError", "LoadClientJobRetry"}
-    return (ConnectionError if passing else ConnectError)(str(error))
+    return (Unavailable if passing else ConnectError)(str(error))

@@ -86,11 +86,6 @@ class DuckDbSink(WarehouseSink):
                 _store(db, context.name, name, offset)
         return True
 
-    @classmethod
-    def is_transient(cls, error: Exception) -> bool:
-        """See `Connector`."""
-        return isinstance(error, Superseded) or super().is_transient(error)
-
     def start(self) -> None:
         """See `Connector`."""
         self._stored: dict[TopicPartition, int] = {}

@@ -189,6 +189,8 @@ class FolderSource(Source):
                 self.context.progress = (file.tell(), offset["size"])
                 if rows:
                     yield self._batch(name, topic, Chunk(chunk.schema, rows), offset)
+        if not offset["rows"] and "failed" not in offset:
+            self._warn(f"{name} has no rows")
         offset |= {"rows": max(skip, offset["rows"]), "done": True}
         self.context.request_commit()
         yield self._batch(name, topic, Chunk(None, []), offset)

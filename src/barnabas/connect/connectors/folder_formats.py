@@ -26,6 +26,7 @@ SUFFIXES: Final = {
     **dict.fromkeys((".parquet", ".pq"), "parquet"),
 }
 _LOOKS_LIKE_DATA: Final = re.compile(r"[-+]?[\d.,]*\d|\d{4}-\d\d-\d\d.*")
+_TOTAL: Final = re.compile(r"(grand )?totals?:?|summe?:?|gesamt:?", re.IGNORECASE)
 
 
 class BadRow(NamedTuple):
@@ -132,6 +133,8 @@ class _CsvFile:
             line += block.count(b"\n")
             if rows and self._schema is None:
                 rows = self._after_header(rows)
+            if final and rows and _TOTAL.fullmatch(rows[-1].cells[0].strip()):
+                self._warn(f"line {rows[-1].line} looks like a total; it is sent as a record too")
             yield Chunk(self._schema, [self._value(row) for row in rows])
 
     def _after_header(self, rows: list[Row]) -> list[Row]:

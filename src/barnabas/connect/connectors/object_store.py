@@ -22,7 +22,7 @@ from barnabas.connect.connectors import partitioners
 from barnabas.connect.connectors.partitioners import check_folders, class_choice, segment
 from barnabas.connect.connectors.stores import Store, open_store
 from barnabas.connect.converters.json_data import dumps
-from barnabas.connect.errors import ConfigError, ConnectError, DataError, require
+from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable, require
 from barnabas.connect.records import Batch, Record, TopicPartition
 from barnabas.connect.schema import Schema
 
@@ -30,7 +30,7 @@ _SUFFIXES: Final = {"Json": ".json", "Parquet": ".parquet", "ByteArray": ".bin"}
 _LASTING: Final = (errno.EROFS, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL)
 
 
-class Superseded(ConnectError):
+class Superseded(Unavailable):
     """Another task has written this partition. This one restarts from what is stored."""
 
 
@@ -129,7 +129,7 @@ class ObjectStoreSink(Sink):
             return error.errno not in _LASTING
         names = {kind.__name__ for kind in type(error).__mro__}
         network = {"ConnectionError", "HTTPClientError", "ClientConnectionError", "FSTimeoutError"}
-        return isinstance(error, Superseded) or bool(names & network) or super().is_transient(error)
+        return bool(names & network) or super().is_transient(error)
 
     def start(self) -> None:
         """Prepare; the store is first used when partitions are assigned."""

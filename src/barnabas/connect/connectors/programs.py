@@ -18,7 +18,8 @@ from typing import Any, ClassVar, Final
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled, Source, SourceContext
 from barnabas.connect.converters.json_data import dumps
-from barnabas.connect.errors import ConfigError, ConnectError, DataError
+from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable
+from barnabas.connect.patterns import topic_name
 from barnabas.connect.records import Batch, Position, Record
 from barnabas.serialization.json_text import loaded
 
@@ -162,7 +163,7 @@ class Program:
 
     def _check(self, deadline: float) -> None:
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{self._name} did not finish within command.timeout.ms")
+            raise Unavailable(f"{self._name} did not finish within command.timeout.ms")
 
     def _failure(self) -> ConnectError:
         log = self._log.decode(errors="replace")
@@ -232,7 +233,7 @@ class ProgramSource(Source):
             lines = self.program.lines(0.2)
         except ConnectError as error:
             if self._ended_once:  # the config has worked before, so the trouble may pass
-                raise ConnectionError(str(error)) from None
+                raise Unavailable(str(error)) from None
             raise
         if lines is None:
             self.stop()
@@ -255,9 +256,7 @@ class ProgramSource(Source):
         return Record(self._topic(stream), value, key or None)
 
     def _topic(self, stream: str) -> str:
-        return str(self.config["topic"]).replace(
-            "${stream}", re.sub(r"[^\w.-]", "_", stream, flags=re.A)
-        )
+        return str(self.config["topic"]).replace("${stream}", topic_name(stream))
 
     def checkpoint(self, partition: Position, state: Any) -> Batch:
         """Stores `state` once the records before it are in Kafka."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -125,16 +126,28 @@ class RemoteStore:
             raise ConnectError(f"{url} needs another library: {error}") from None
         self._root: str = root.rstrip("/")
 
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
+        except PermissionError as error:
+            raise ConnectError(
+                f"{self._root}: {error}; check the credentials, which must allow reading, "
+                "writing, listing and deleting"
+            ) from None
+        except FileNotFoundError as error:
+            raise ConnectError(f"{self._root}: {error}; create the bucket first") from None
+
     def read(self, key: str) -> bytes | None:
         """See `Store`."""
-        try:
+        with self._explained(), suppress(FileNotFoundError):
             return bytes(self._files.cat_file(f"{self._root}/{key}"))
-        except FileNotFoundError:
-            return None
+        return None
 
     def write(self, key: str, data: bytes) -> None:
         """See `Store`."""
-        self._files.pipe_file(f"{self._root}/{key}", data)
+        with self._explained():
+            self._files.pipe_file(f"{self._root}/{key}", data)
 
     def exists(self, key: str) -> bool:
         """See `Store`. fsspec's own `exists` may answer False for a store that is down."""
