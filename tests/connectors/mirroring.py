@@ -73,15 +73,16 @@ def check_mirroring(source, target, folder):
             assert shown(read_topic(target, "A.orders", 22)) == shown(
                 read_topic(source, "orders", 22)
             )
-        resource = admin.ConfigResource(admin.ResourceType.TOPIC, "A.orders")
-        entries = b.describe_configs([resource])[resource].values()
-        own = {
-            e.name: e.value for e in entries if e.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG
-        }
-        assert own == {"retention.ms": "-1"}
+        assert own_configs(b, "A.orders") == {"retention.ms": "-1"}
         assert not {"A.x", "A.B.back"} & set(b.list_topics())
 
 
 def shown(events):
     ordered = sorted(events, key=lambda event: (event.partition, event.offset))
     return [(e.partition, e.key, e.value, e.timestamp, list(e.headers)) for e in ordered]
+
+
+def own_configs(client, topic):
+    resource = admin.ConfigResource(admin.ResourceType.TOPIC, topic)
+    entries = client.describe_configs([resource])[resource].values()
+    return {e.name: e.value for e in entries if e.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG}

@@ -61,7 +61,8 @@ _TIME_3164: Final = re.compile(
     re.ASCII,
 )
 _HOST: Final = re.compile(r"([\w.:-]{0,254}[\w.-]) ")
-_TAG: Final = re.compile(r"([^\s:\[]{1,64})(?:\[([^\]\s]{1,128})\])?:(?: |$)")
+_TAG: Final = re.compile(r"([^\s:\[]{1,64})(?:\[([^\]\s]{1,128})\]:?|:)(?: |$)")
+"""rsyslog writes no colon after `app[pid]` in a message that reached it as RFC 5424."""
 _COUNT: Final = re.compile(rb"([1-9]\d{0,8}) (?=<)")
 _END: Final = re.compile(rb"[\n\0]")
 
