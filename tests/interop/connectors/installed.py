@@ -21,7 +21,14 @@ def command(folder, script):
     """A script of a folder of packages, which sees no other packages."""
     home = installed(folder)
     return shlex.join(
-        ["env", f"PYTHONPATH={home}", sys.executable, "-S", str(home / "bin" / script)]
+        [
+            "env",
+            "-uPYTHONDONTWRITEBYTECODE",
+            f"PYTHONPATH={home}",
+            sys.executable,
+            "-S",
+            str(home / "bin" / script),
+        ]
     )
 
 

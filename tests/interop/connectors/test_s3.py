@@ -13,7 +13,11 @@ from tests.connect.workers import LocalWorker, eventually
 from tests.interop.connectors.installed import installed, running
 from tests.interop.kafka import free_port
 
-pytestmark = [pytest.mark.usefixtures("libraries"), pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.usefixtures("libraries"),
+    pytest.mark.filterwarnings("ignore"),
+]
 KEY, SECRET = "test-key", "test-secret"
 
 

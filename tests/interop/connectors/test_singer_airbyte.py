@@ -3,9 +3,13 @@
 import csv
 import json
 
+import pytest
+
 from barnabas.connect.testing import SinkHarness, SourceHarness
 from tests.connectors.test_programs import run_once
 from tests.interop.connectors.installed import command
+
+pytestmark = pytest.mark.soak
 
 
 def test_from_tap_jsonl_to_target_csv(tmp_path):

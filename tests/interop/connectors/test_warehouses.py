@@ -8,7 +8,11 @@ import pytest
 from barnabas.connect import ConfigError, Record, Schema
 from barnabas.connect.testing import SinkHarness
 
-pytestmark = [pytest.mark.usefixtures("libraries"), pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.usefixtures("libraries"),
+    pytest.mark.filterwarnings("ignore"),
+]
 UPSERT = {
     "insert.mode": "upsert",
     "pk.mode": "record_key",
