@@ -18,7 +18,7 @@ from unittest.mock import patch
 from barnabas.config.broker import BrokerConfig
 from barnabas.host.zookeeper import Create, Delete, SetData
 from barnabas.records.batch import read_header
-from barnabas.server import zookeeper_mode
+from barnabas.server.controller import zookeeper_mode
 from barnabas.testing.sim.loop import GATE
 from barnabas.zookeeper import leadership, log
 from barnabas.zookeeper.store import ZooKeeperStore

@@ -52,8 +52,8 @@ from barnabas.server.storage.disk_space import DiskSpace
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
+    from barnabas.server.controller.zookeeper_mode import ZooKeeperMode
     from barnabas.server.monitoring.monitor import Monitor
-    from barnabas.server.zookeeper_mode import ZooKeeperMode
 
 log = logging.getLogger("barnabas.server")
 
@@ -235,7 +235,7 @@ class Node:
 
     async def _find_cluster(self) -> None:
         """Ask ZooKeeper which cluster this is, before the directories are touched."""
-        from barnabas.server.zookeeper_mode import ZooKeeperMode
+        from barnabas.server.controller.zookeeper_mode import ZooKeeperMode
 
         wanted, self._wanted_cluster_id = self._wanted_cluster_id, None
         mode = ZooKeeperMode(self.config, self._ports, self._fail)
