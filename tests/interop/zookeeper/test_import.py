@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import shutil
 
 import pytest
@@ -91,6 +93,12 @@ def check(cluster, before, count):
     values = [int(consumer.poll(WAIT).value()) for _ in range(count + 1)]
     consumer.close()
     assert sorted(values) == list(range(count + 1))
+    stored = cluster._image(cluster.controller).scram.credentials[1, "a b"]
+    salted = hashlib.pbkdf2_hmac("sha256", b"secret", stored.salt, stored.iterations)
+    assert stored.server_key == hmac.digest(salted, b"Server Key", "sha256")
+    assert (
+        stored.stored_key == hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    )
     assert not list(cluster._directory.glob("*/*-stray"))
 
 

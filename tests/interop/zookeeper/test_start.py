@@ -7,6 +7,8 @@ import subprocess
 import pytest
 from kazoo.exceptions import NoAuthError
 
+from barnabas.cli.secure import ADMIN_FILE, secured
+from barnabas.config.broker import default_properties
 from barnabas.host.zookeeper import ZooKeeperError
 from barnabas.log.directory import BadDirectory
 from barnabas.sync import Producer
@@ -80,9 +82,6 @@ def test_a_broker_whose_loop_hangs_loses_its_session(connect):
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory):
     """A server with a SASL user and a TLS port; its plain address, and a broker's TLS configs."""
-    from barnabas.cli.secure import secured
-    from barnabas.config.broker import default_properties
-
     directory, port = tmp_path_factory.mktemp("guarded"), free_port()
     secured(default_properties(str(directory)), directory)
     key, ca = directory / "node.pem", directory / "ca.pem"
@@ -141,12 +140,14 @@ def test_with_a_login_only_the_brokers_read_the_metadata(guarded, login):
         Broker({**config, **changed, "zookeeper.connection.timeout.ms": 3_000}).start()
 
 
-def test_cluster_up(connect, tmp_path):
+def test_cluster_up_with_logins_and_acls(connect, tmp_path, monkeypatch):
     command = [BARNABAS, "cluster", "up", "--data", tmp_path, "--port", "0", "--zookeeper", connect]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as up:
+    with subprocess.Popen([*command, "--secure"], stdout=subprocess.PIPE, text=True) as up:
         try:
             line = next(each for each in up.stdout if each.startswith("Bootstrap servers: "))
-            barnabas("topics", "create", "orders", "-b", line.split()[-1])
+            monkeypatch.setenv("BARNABAS_COMMAND_CONFIG", str(tmp_path / ADMIN_FILE))
+            for number, address in enumerate(line.split()[-1].split(",")):
+                barnabas("topics", "create", f"orders{number or ''}", "-b", address)
             with shell(connect) as zk:
                 eventually(lambda: body(zk, "/brokers/topics/orders"))
                 assert sorted(body(zk, "/brokers/topics/orders")["partitions"]["0"]) == [1, 2, 3]
