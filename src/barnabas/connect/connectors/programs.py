@@ -96,8 +96,8 @@ class Program:
             raise ConnectError(
                 f"commands.{self._name} can't be run: {command[0]}: {error.strerror}"
             ) from None
-        self._input: Any = self._process.stdin
-        os.set_blocking(self._input.fileno(), False)
+        assert self._process.stdin is not None
+        os.set_blocking(self._process.stdin.fileno(), False)
         self._open: list[Any] = [self._process.stdout, self._process.stderr]
         self._output, self._log = bytearray(), b""
 
