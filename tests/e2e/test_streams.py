@@ -35,6 +35,7 @@ from barnabas.testing import Broker
 from tests.e2e.node import Shell
 from tests.e2e.test_security import client as secured_client
 from tests.e2e.test_security import node as secured_node
+from tests.served import ALONE, FAST
 
 MANUAL = (Path(__file__).parents[2] / "docs/streams.md").read_text()
 PROGRAM, QUERIES = re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL)
@@ -84,6 +85,16 @@ def get(url, **headers):
     except HTTPError as error:
         with error:
             return error.code, error.read().decode(), error.url
+
+
+@pytest.fixture(scope="module", params=ALONE)
+def node(request):
+    """The test broker, and with `make soak` Apache Kafka."""
+    if request.param == "kafka":
+        yield request.getfixturevalue("apache_kafka")
+        return
+    with Broker(FAST) as broker:
+        yield broker
 
 
 @pytest.fixture
