@@ -11,6 +11,7 @@ import pytest
 from barnabas.cli.connect_files import connectors_in
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.main import run
+from tests.connect.test_delivery import create_topic
 from tests.connect.workers import eventually, unique
 
 PAGE = (Path(__file__).parents[2] / "docs" / "connect.md").read_text()
@@ -36,9 +37,10 @@ def test_the_first_example_copies_a_file_with_a_plugin_from_a_folder(address, tm
     (tmp_path / "worker.properties").write_text(
         f"bootstrap.servers={address}\nplugin.path=plugins\n"
     )
+    create_topic(address, "lines")
     (tmp_path / "in.txt").write_text("first\nsecond\n")
     done = barnabas(
-        tmp_path, "run", "worker.properties", "copy.yaml", "--until-idle=1", "--no-rest"
+        tmp_path, "run", "worker.properties", "copy.yaml", "--until-idle=3", "--no-rest"
     )
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "out.txt").read_text() == "fir\nsec\n"

@@ -279,7 +279,7 @@ def comparable(event):
     ]
     rows = [payload[part] for part in ("op", "before", "after")]
     names = [name for name, _ in event.headers if not name.startswith("__debezium.context")]
-    return key["payload"], rows, list(payload), list(source), source["table"], types, names
+    return key["payload"], rows, list(payload), list(source), source["snapshot"], types, names
 
 
 @pytest.mark.soak

@@ -17,6 +17,7 @@ def registry(tmp_path_factory):
         yield SimpleNamespace(url=url)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", ["Avro", "JsonSchema", "Protobuf"])
 def test_every_type_comes_back(registry, name):
     data = converter(name, registry).encode(name, ROW_SCHEMA, ROW)

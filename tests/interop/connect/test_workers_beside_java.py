@@ -73,10 +73,14 @@ class Script:
             found = [
                 each["state"] for each in (body.get("connector"), *body.get("tasks", ())) if each
             ]
-            return found == [state, *tasks]
+            return found == [state, *tasks] and body
 
-        eventually(look)
-        self.ask("GET", f"{path}/status")
+        self.answers.append(neutral([path, eventually(look)], self.side))
+
+    def wait_for_all_lines(self, name):
+        ends = ([{"position": 6}], [{"kafka_offset": 3}])
+        eventually(lambda: [each["offset"] for each in self.worker.offsets(name)] in ends)
+        eventually(lambda: self.worker.ask("GET", f"/connectors/{name}/topics")[1][name]["topics"])
 
     def run(self):
         for step in (self.missing, self.plugins, self.life, self.offsets, self.refusals, self.end):
@@ -141,7 +145,7 @@ class Script:
         self.ask("PUT", f"{sink}/config", self.writing | {"tasks.max": "2"}, racy)
         self.settle(sink, "RUNNING", "RUNNING", "RUNNING")
         for path in (source, sink):
-            eventually(lambda: self.worker.offsets(path.rpartition("/")[2]))  # noqa: B023
+            self.wait_for_all_lines(path.rpartition("/")[2])
             for rest in ("", "/config", "/tasks", "/tasks/0/status", "/tasks/7/status", "/topics"):
                 self.ask("GET", path + rest)
         self.ask("GET", "/connectors", view=sorted)
@@ -150,10 +154,10 @@ class Script:
         self.settle(source, "PAUSED", "PAUSED")
         self.ask("PUT", f"{source}/resume")
         self.settle(source, "RUNNING", "RUNNING")
-        for rest in ("restart", "tasks/0/restart", "tasks/7/restart", "restart?onlyFailed=true"):
+        for rest in ("restart?onlyFailed=true", "restart", "tasks/0/restart", "tasks/7/restart"):
             self.ask("POST", f"{source}/{rest}")
             self.settle(source, "RUNNING", "RUNNING")
-        self.ask("POST", f"{source}/restart?includeTasks=true")
+        self.ask("POST", f"{source}/restart?includeTasks=true", view=racy)
         self.ask("PATCH", f"{source}/config", {"batch.size": None, "tasks.max": "1"}, racy)
         self.ask("PUT", f"{source}/topics/reset")
 

@@ -156,7 +156,7 @@ class SinkTask:
                     self._read_again(name, fetched.offsets[0], moved)
                 else:
                     self._deliver(fetched)
-            runner.counters.waiting = fetched is None and self._joined
+            runner.counters.waiting = fetched is None and self._is_at_end()
             now = monotonic_ms()
             if now - self._ticked_ms >= TICK_MS and not paused:
                 self._ticked_ms = now
@@ -166,6 +166,12 @@ class SinkTask:
             interval = self._spec.worker["offset.flush.interval.ms"]
             if self._context.commit_requested or now - self._committed_ms >= interval:
                 self._commit(self._context.assignment)
+
+    def _is_at_end(self) -> bool:
+        with suppress(ValueError):  # a partition has just been revoked
+            lags = map(self._consumer.lag, self._context.assignment)
+            return self._joined and all(lag == 0 for lag in lags)
+        return False
 
     def _show_progress(self) -> None:
         with suppress(ValueError):  # a partition has just been revoked

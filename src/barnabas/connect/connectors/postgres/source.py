@@ -226,12 +226,21 @@ class PostgresSource(Source):
             self.context.log.warning("No table of the publication matches the include lists.")
         for relation in relations:
             catalog.rows(f"LOCK {quoted(relation.schema, relation.name)} IN ACCESS SHARE MODE")
+        held: list[Record] = []  # one batch is held back, to know which record is the last
         for done, relation in enumerate(relations):
             self.context.progress = done, len(relations)
             table = catalog.table(catalog.with_columns(relation))
             facts = self._facts(table, began_us, "true")
             for rows in _text_rows(catalog, table.relation, self.config["max.batch.size"]):
-                yield [*self._snapshot_events(table, rows, facts), self._checkpoint(snapshot=True)]
+                records = self._snapshot_events(table, rows, facts)
+                if records and held:
+                    yield [*held, self._checkpoint(snapshot=True)]
+                elif records:
+                    _mark(records[0], "first")
+                held = records or held
+        if held:
+            _mark(held[-1], "last")
+            yield [*held, self._checkpoint(snapshot=True)]
         self.context.progress = None
         catalog.connection.close()
 
@@ -301,6 +310,10 @@ class PostgresSource(Source):
         except DataError as error:
             self._report(table, change.new or change.old or (), error)
             return []
+
+
+def _mark(record: Record, place: str) -> None:
+    record.value["source"] = {**record.value["source"], "snapshot": place}
 
 
 def _text_rows(catalog: Catalog, relation: pgoutput.Relation, size: int) -> Iterator[list[Any]]:

@@ -79,7 +79,11 @@ def _finite(text: str) -> Decimal:
 
 
 def _variable(text: str) -> dict[str, Any]:
-    scale = len(text.partition(".")[2])
+    """Without trailing zeros, as Debezium sends it: 1.20 has scale 1, and 100 scale -2."""
+    whole, _, fraction = text.partition(".")
+    scale = len(fraction.rstrip("0"))
+    if not scale and whole != "0":
+        scale = len(whole.rstrip("0")) - len(whole)
     return {"scale": scale, "value": logical.decimal_to_bytes(_finite(text), scale)}
 
 
