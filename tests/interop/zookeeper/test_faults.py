@@ -119,6 +119,7 @@ def survive(directory, servers, faults):
             assert "Traceback" not in node.log_text(), node.log_text()[-20_000:]
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_nothing_is_lost_doubled_or_reordered(tmp_path):
     faults = ["kill_controller", "freeze_controller", "kill_zookeeper_leader", "kill_ensemble"]
