@@ -212,6 +212,7 @@ class Script:
             self.ask("GET", path)
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("java")
 def test_one_script_gets_the_same_answers_and_ours_takes_over_from_java(node, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
