@@ -56,6 +56,7 @@ def test_a_topic_is_created_configured_written_tailed_and_deleted(api):
     eventually(lambda: "life" not in [topic["name"] for topic in api("topics")])
 
 
+@pytest.mark.soak
 def test_offsets_are_previewed_then_reset(api, broker):
     rows = api("preview_reset", name="g", topic="numbers", to="-10")
     assert [row["end"] - row["new"] for row in rows] == [10, 10, 10]
@@ -122,6 +123,7 @@ def test_login_read_only_time_limit_and_a_lost_cluster():
         assert "cannot be reached" in error
 
 
+@pytest.mark.soak
 def test_other_addresses_need_a_login(broker):
     command = [*PROGRAM, "console", "-b", broker.bootstrap_servers, "--host", "0.0.0.0"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)
@@ -129,6 +131,7 @@ def test_other_addresses_need_a_login(broker):
     assert "needs a login" in done.stderr
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("command", ["start --secure", "cluster up --nodes 1"])
 def test_nodes_start_and_stop_a_console(command, tmp_path):
     options = ["--data", str(tmp_path), "--port", "0", "--console", "--console-port", "0"]

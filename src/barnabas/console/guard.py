@@ -20,7 +20,7 @@ _RESPONSE_HEADERS: Final = [
         b"require-trusted-types-for 'script'",
     ),
     (b"x-content-type-options", b"nosniff"),
-    (b"referrer-policy", b"no-referrer"),
+    (b"referrer-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),
     (b"cache-control", b"no-store"),
 ]

@@ -23,6 +23,8 @@ from barnabas.testing import Cluster
 from tests.console.running import PROGRAM, console, eventually
 from tests.interop.conftest import absent
 
+pytestmark = pytest.mark.soak
+
 FLAGS = (
     "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking "
     "--disable-component-update --disable-sync --disable-dev-shm-usage --no-proxy-server "
