@@ -2,12 +2,14 @@
 
 import base64
 import subprocess
+from pathlib import Path
 
 import pytest
 
+import barnabas.console
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
-from tests.console.running import PROGRAM, Console, console, eventually
+from tests.console.running import OPENER, PROGRAM, Console, console, eventually
 
 
 @pytest.fixture(scope="module")
@@ -146,3 +148,10 @@ def test_nodes_start_and_stop_a_console(command, tmp_path):
             node.communicate()
     with pytest.raises(OSError, match="refused"):
         api("status")
+
+
+def test_every_file_of_the_page_is_served(api):
+    static = Path(barnabas.console.__file__).with_name("static")
+    for file in static.rglob("*.*"):
+        with OPENER.open(f"{api.url}{file.relative_to(static)}", timeout=120) as response:
+            assert response.read() == file.read_bytes()

@@ -43,7 +43,7 @@ class Guard:
         await (refusal or self._app)(scope, receive, send_with_headers)
 
     def _refusal(self, path: str, headers: Headers) -> JSONResponse | None:
-        if path.startswith("/api") and not _is_from_own_page(headers):
+        if path.startswith("/api/") and not _is_from_own_page(headers):
             text = "Requests from other pages are refused. Scripts send X-Requested-With: barnabas."
             return JSONResponse({"error": text}, 403)
         if self._credentials is None:
