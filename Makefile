@@ -62,6 +62,7 @@ bench: interop-setup ## The headline figures beside Apache Kafka: benchmarks/RES
 	@$(BIN)/python -m compileall -q src
 	$(NATIVELY) $(BIN)/python -m benchmarks $(ARGS)
 
+soak: export SOAK := 1
 soak: interop-setup ## The long runs: seeds, crash images, swaps (PART=sim: one folder; MINUTES=240)
 	$(PYTEST) -m soak --minutes $(MINUTES) --timeout 3600 --durations 20 tests/$(PART) $(ARGS)
 

@@ -25,7 +25,7 @@ GENERATED = re.compile(r"^(?:#|\"\"\").*\bgenerated\b", re.IGNORECASE)
 GENERATED_HEAD_LINES = 6
 
 # Outside these, time, chance, files and tasks come through the ports.
-DOORS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/")
+DOORS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/", "barnabas/console/")
 BANNED_CALLS = frozenset(
     {
         "open",

@@ -81,7 +81,10 @@ class AnyFormat:
             for needed in file.dependency:
                 if needed in references:
                     named = references[needed]
-                    add(needed, self._registry.version(*named[1:], "serialized").schema)
+                    add(
+                        needed,
+                        self._registry.version(named.subject, named.version, "serialized").schema,
+                    )
                 elif needed.startswith("google/protobuf/"):
                     module = import_module(needed.removesuffix(".proto").replace("/", ".") + "_pb2")
                     pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)

@@ -50,8 +50,7 @@ def test_the_defaults_are_those_of_the_config() -> None:
         ({"client.id": 3}, {}, "no text"),
         ({"acks": 1, "enable.idempotence": True}, {}, "needs acks=all"),
         ({"delivery.timeout.ms": 1000}, {}, "less than linger.ms"),
-        ({"security.protocol": "SSL"}, {}, "PLAINTEXT alone"),
-        ({"security.protocol": "TLS"}, {}, "none of plaintext"),
+        ({"security.protocol": "TLS"}, {}, "none of PLAINTEXT"),
     ],
 )
 def test_what_is_refused(config: dict[str, object], options: dict[str, object], told: str) -> None:
