@@ -39,9 +39,9 @@ class _ThreadTimer:
     ) -> None:
         self._loop = loop
         self._callback: Callable[[], None] | None = callback
-        self._thread = threading.Timer(delay_ms / 1000, self._due)
-        self._thread.daemon = True
-        self._thread.start()
+        self._timer = threading.Timer(delay_ms / 1000, self._due)
+        self._timer.daemon = True
+        self._timer.start()
 
     def _due(self) -> None:
         with suppress(RuntimeError):  # the loop is closed
@@ -54,7 +54,7 @@ class _ThreadTimer:
     def cancel(self) -> None:
         """Forget the call."""
         self._callback = None
-        self._thread.cancel()
+        self._timer.cancel()
 
 
 def _wake(future: asyncio.Future[None]) -> None:
