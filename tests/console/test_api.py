@@ -58,7 +58,6 @@ def test_a_topic_is_created_configured_written_tailed_and_deleted(api):
     eventually(lambda: "life" not in [topic["name"] for topic in api("topics")])
 
 
-@pytest.mark.soak
 def test_offsets_are_previewed_then_reset(api, broker):
     rows = api("preview_reset", name="g", topic="numbers", to="-10")
     assert [row["end"] - row["new"] for row in rows] == [10, 10, 10]
@@ -125,7 +124,6 @@ def test_login_read_only_time_limit_and_a_lost_cluster():
         assert "cannot be reached" in error
 
 
-@pytest.mark.soak
 def test_other_addresses_need_a_login(broker):
     command = [*PROGRAM, "console", "-b", broker.bootstrap_servers, "--host", "0.0.0.0"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)

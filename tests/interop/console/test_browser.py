@@ -23,7 +23,7 @@ from barnabas.testing import Cluster
 from tests.console.running import PROGRAM, console, eventually
 from tests.interop.conftest import absent
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.interop
 
 FLAGS = (
     "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking "

@@ -77,6 +77,7 @@ def test_listeners() -> None:
         "listener.security.protocol.map": "IN:PLAINTEXT,OUT:PLAINTEXT,KRAFT:PLAINTEXT",
         "inter.broker.listener.name": "IN",
         "controller.listener.names": "KRAFT",
+        "controller.quorum.bootstrap.servers": f"localhost:{CONTROLLER}",
     }
 
     async def scenario(s: Session) -> None:

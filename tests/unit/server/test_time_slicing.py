@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from barnabas.server.handlers import DECODED
+from barnabas.server.handlers.add_partitions_to_txn import AT_ONCE
 from barnabas.server.requests.limits import ELEMENTS_OF
 from barnabas.server.requests.request import Request
 from barnabas.server.scheduling.cpu_throttle import (
@@ -156,7 +157,8 @@ def test_a_long_list_is_read_in_turns(key: int, name: str, monkeypatch: pytest.M
         finally:
             assert seen.turns >= count // MOST
             if HANDLED.get(key) == name:
-                assert count in seen.lists
+                # Brokers' transactions are handled in chunks, side by side.
+                assert (count // AT_ONCE if key == 24 else count) in seen.lists
 
     calm(scenario)
 
