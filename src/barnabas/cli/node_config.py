@@ -11,6 +11,7 @@ from barnabas.config.own import METRICS_LISTENER
 
 DEFAULT_HOST = "localhost"
 DEFAULT_DATA = "./data"
+BOOTSTRAP = "controller.quorum.bootstrap.servers"
 _EVERYWHERE = frozenset({"0.0.0.0", "::", "*"})
 
 
@@ -47,7 +48,19 @@ def node_properties(
         host = DEFAULT_HOST if options.host is None else options.host
         properties[METRICS_LISTENER] = f"{_literal(host)}:{options.metrics_port}"
     properties.update(options.overrides)
+    if is_partial(file or {}) and BOOTSTRAP not in options.overrides:
+        _point_at_own_controller(properties)
     return properties
+
+
+def _point_at_own_controller(properties: dict[str, str]) -> None:
+    """A node that was told of no quorum is its own, wherever its controller listens."""
+    name = properties["controller.listener.names"].partition(",")[0].strip().upper()
+    for entry in _entries(properties):
+        listener, _, address = entry.partition("://")
+        if listener.upper() == name:
+            host = DEFAULT_HOST if address.startswith(":") else ""
+            properties[BOOTSTRAP] = host + address
 
 
 def is_partial(file: Mapping[str, str]) -> bool:
