@@ -27,7 +27,7 @@ BEGINNING: Final = {
     ),
     "9 InitProducerId: another producer is fenced": (
         f"{INIT}.test_another_producer_is_fenced",
-        f"{INIT}.test_a_fenced_caller_learns_it_also_while_a_transaction_is_prepared",
+        f"{INIT}.test_a_fenced_caller_learns_it_once_the_markers_are_written",
     ),
     "9 InitProducerId: prepared": (
         f"{INIT}.test_while_a_transaction_is_prepared_the_client_waits",
