@@ -97,6 +97,7 @@ ENDING: Final = {
         f"{NODE}.test_after_a_crash_between_prepare_and_complete_the_markers_follow",
     ),
     "9 time-outs": (
+        f"{END}.test_a_transaction_begun_under_a_clock_that_was_ahead_times_out_all_the_same",
         f"{END}.test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced",
         f"{END}.test_the_look_for_late_transactions_goes_on_and_takes_many",
         f"{END}.test_a_late_transaction_that_the_log_refuses_to_end_holds_up_no_other",
