@@ -26,9 +26,9 @@ def instrument_readers() -> None:
     """Readers are compiled when they are needed: they are instrumented then."""
     compile_reader = reading.compile_reader
 
-    def instrumented(cls: Any, version: int) -> Callable[..., tuple[Any, int]]:
+    def instrumented(cls: Any, version: int, **options: Any) -> Callable[..., tuple[Any, int]]:
         found: Callable[..., tuple[Any, int]] = atheris.instrument_func(
-            compile_reader(cls, version)
+            compile_reader(cls, version, **options)
         )
         return found
 

@@ -44,15 +44,17 @@ def alter_scram_credentials(
     records: list[Message] = []
     results: dict[str, AlterUserScramCredentialsResult] = {}
     for change in changes:
+        if change.name in results:
+            continue
         result = results[change.name] = AlterUserScramCredentialsResult(
             change.name, error_message=None
         )
         try:
+            record = _record(image, change)
             if named[change.name] > 1:
                 raise KafkaError(
                     ErrorCode.DUPLICATE_RESOURCE, "A user may be named only once in a request."
                 )
-            record = _record(image, change)
             new = (change.mechanism, change.name) not in image.scram.credentials
             if new and free <= 0:
                 raise KafkaError(
@@ -70,7 +72,8 @@ def alter_scram_credentials(
 def _record(image: MetadataImage, change: Change) -> Message:
     if (image.features.metadata_version or 0) < MV_SCRAM:
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, "SCRAM needs metadata.version 3.5-IV2.")
-    if not 0 < len(change.name) <= MAX_LENGTH:
+    too_long = len(change.name) > MAX_LENGTH and isinstance(change, ScramCredentialUpsertion)
+    if not change.name or too_long:
         raise KafkaError(
             ErrorCode.UNACCEPTABLE_CREDENTIAL, f"A user name has 1 to {MAX_LENGTH} characters."
         )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from barnabas.metadata.controller.acls import create_acls
 from barnabas.security.acls import Acl
 from barnabas.security.operations import Operation
-from barnabas.server.security.acl_access import check_access
+from barnabas.server.security.acl_access import check_access, refuse_unknown
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_acls_request import AclCreation, CreateAclsRequest
 from barnabas.wire.messages.create_acls_response import AclCreationResult, CreateAclsResponse
@@ -26,6 +26,10 @@ async def handle(
 ) -> CreateAclsResponse:
     """Store the entries that are valid."""
     slices, done = broker.slices, AclCreationResult(ErrorCode.NONE, None)
+    async for new in slices.each(message.creations):
+        refuse_unknown(
+            new.resource_type, new.resource_pattern_type, new.operation, new.permission_type
+        )
     try:
         check_access(broker, request, Operation.ALTER)
         acls = await slices.map(_acl, message.creations)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from barnabas.metadata.controller.acls import delete_acls
 from barnabas.security.operations import Operation
-from barnabas.server.security.acl_access import check_access, filter_of
+from barnabas.server.security.acl_access import check_access, check_filter, filter_of
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.delete_acls_request import DeleteAclsRequest
 from barnabas.wire.messages.delete_acls_response import (
@@ -29,6 +29,8 @@ async def handle(
 ) -> DeleteAclsResponse:
     """Remove the entries that the filters match, and list them."""
     slices = broker.slices
+    async for asked in slices.each(message.filters):
+        check_filter(asked)
     try:
         check_access(broker, request, Operation.ALTER)
         filters = await slices.map(filter_of, message.filters)

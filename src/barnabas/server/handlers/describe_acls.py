@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation
-from barnabas.server.security.acl_access import check_access, filter_of
+from barnabas.server.security.acl_access import check_access, check_filter, filter_of
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.describe_acls_request import DescribeAclsRequest
 from barnabas.wire.messages.describe_acls_response import (
@@ -26,6 +26,7 @@ async def handle(
     broker: Broker, request: Request, message: DescribeAclsRequest
 ) -> DescribeAclsResponse:
     """The entries that a filter matches, by resource pattern."""
+    check_filter(message)
     try:
         check_access(broker, request, Operation.DESCRIBE)
         wanted = filter_of(message)

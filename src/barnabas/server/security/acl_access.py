@@ -6,13 +6,29 @@ from typing import TYPE_CHECKING
 
 from barnabas.security.acls import AclFilter
 from barnabas.security.operations import Operation
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.requests.request import Request
     from barnabas.wire.messages.delete_acls_request import DeleteAclsFilter
     from barnabas.wire.messages.describe_acls_request import DescribeAclsRequest
+
+
+def refuse_unknown(*codes: int) -> None:
+    """Raises `ProtocolError` for UNKNOWN (0), with which Kafka cannot parse a request."""
+    if 0 in codes:
+        raise ProtocolError("an ACL has the type, operation or permission UNKNOWN")
+
+
+def check_filter(asked: DescribeAclsRequest | DeleteAclsFilter) -> None:
+    """`refuse_unknown` for a filter."""
+    refuse_unknown(
+        asked.resource_type_filter,
+        asked.pattern_type_filter,
+        asked.operation,
+        asked.permission_type,
+    )
 
 
 def check_access(broker: Broker, request: Request, operation: Operation) -> None:
