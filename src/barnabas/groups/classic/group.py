@@ -14,6 +14,9 @@ from barnabas.groups.memory_accounting import ids_bytes, protocols_bytes
 from barnabas.groups.records.group_metadata_key import GroupMetadataKey
 from barnabas.wire.errors import ErrorCode
 
+OUTLIVING_BYTES: Final = 4 << 20
+"""Larger subscriptions of a generation are forgotten when a member goes, and then count as unknown."""
+
 
 class State(Enum):
     """The states of a classic group, by the names that clients see."""
@@ -117,6 +120,8 @@ class ClassicGroup:
         """A member is gone, or an id that was given out."""
         member = self.members.pop(member_id, None)
         if member is not None:
+            if self._generation_bytes > OUTLIVING_BYTES:
+                self._metadata = None
             member.quit()
             self._members_bytes -= member.said_bytes
             self._withdraw(member.protocol_names)

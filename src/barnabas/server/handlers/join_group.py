@@ -24,12 +24,17 @@ if TYPE_CHECKING:
     from barnabas.server.requests.request import Request
 
 NULL_PROTOCOL_FROM: Final = 7
+#: A leader whose connection has ended is not sent more of its members' metadata than this.
+ENDED_LEADER_BYTES: Final = 1 << 20
 
 
 def handle(broker: Broker, request: Request, message: JoinGroupRequest) -> JoinGroupResponse | None:
     """Join; the answer comes with the next generation."""
 
     def finish(response: JoinGroupResponse) -> JoinGroupResponse:
+        said = sum(len(member.metadata) for member in response.members)
+        if said > ENDED_LEADER_BYTES and request.connection.ended:
+            response = refuse_join(ErrorCode.REBALANCE_IN_PROGRESS, response.member_id)
         none = "" if request.api_version < NULL_PROTOCOL_FROM else None
         response.protocol_name = response.protocol_name or none
         return response
