@@ -160,7 +160,8 @@ def test_clients_that_never_read_their_answers(target: Target, large_topic: str)
 
 def test_small_questions_with_large_answers(tmp_path: Path) -> None:
     """Twenty bytes ask for 10,000 partitions; whether others ask the same or not, and read or not."""
-    node = Target(tmp_path)
+    # The first retention check would open all partitions, in the middle of the measurement.
+    node = Target(tmp_path, {"log.initial.task.delay.ms": "3600000"})
     with node:
         node.make_topic("honest")
         node.honest()
