@@ -22,7 +22,7 @@ def demo(name, *arguments):
     [
         ("log_aggregation", "trainticket-logs.jsonl.xz", "Search by trace id"),
         ("event_sourcing", "online-retail.csv.xz", "2 counts of refusals"),
-        ("stream_processing", None, "aircraft days"),
+        pytest.param("stream_processing", None, "aircraft days", marks=pytest.mark.soak),
         ("analytics", None, "event to console, before the kill"),
     ],
 )
