@@ -243,12 +243,11 @@ def test_end_to_end_latency(node: Node, make_topic: MakeTopic) -> None:
 
 def test_client_compatibility(node: Node, make_topic: MakeTopic) -> None:
     """The program by which Kafka tests its clients against brokers of other versions."""
-    with_acls = str(node.name == "kafka")  # ours does not list the APIs yet
     printed = tool(
         "ClientCompatibilityTest", node, "--topic", make_topic(),
         "--offsets-for-times-supported", "True", "--cluster-id-supported", "True",
         "--expect-record-too-large-exception", "False", "--num-cluster-nodes", "1",
-        "--create-topics-supported", "True", "--describe-acls-supported", with_acls,
+        "--create-topics-supported", "True", "--describe-acls-supported", "True",
         "--describe-configs-supported", "True", "--idempotent-producer-supported", "True",
     ).stdout  # fmt: skip
     assert "SUCCESS" in printed
