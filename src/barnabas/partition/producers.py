@@ -99,6 +99,11 @@ class ProducerStates:
         """Whether anything is remembered of a producer."""
         return producer_id in self._producers or producer_id in self._verifications
 
+    def has_sequence(self, producer_id: int) -> bool:
+        """Whether a producer's next sequence is known; if not, `check` lets any pass."""
+        entry = self._producers.get(producer_id)
+        return entry is not None and entry.epoch != NO_EPOCH
+
     def _has_room(self, producer_id: int, sequence: int) -> bool:
         return self.knows(producer_id) or self.admit is None or self.admit(producer_id, sequence)
 

@@ -24,6 +24,7 @@ from barnabas.server.network.memory_budget import budgets
 from barnabas.server.replicas.fetch_sessions import FetchSessionCache
 from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
+from barnabas.server.replicas.refused_batches import RefusedBatches
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.replicas.replication import Replication
 from barnabas.server.requests.authorization import Authorization
@@ -124,6 +125,7 @@ class Broker:
         self._random_bytes = ports.random.bytes
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.make_much)
         self.response_limiter = ResponseLimiters(self).of
+        self.refused_batches = RefusedBatches()
         #: Held by the one batch at a time that may inflate to much memory.
         self.large_batch = asyncio.Lock()
         #: Held by the one large change of metadata at a time: a small one waits for no more than it.

@@ -41,8 +41,6 @@ def survive(directory, nodes, faults, seed):
     assert "nothing lost, doubled or reordered" in said
 
 
-# Fails now and then: see the known fault in docs/replication.md.
-@pytest.mark.soak
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(

@@ -341,6 +341,44 @@ def test_compression_type_decides_how_batches_are_stored(stored: str) -> None:
     calm(scenario)
 
 
+async def refuse_for_lack_of_replicas(s, batch, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(type(s.hosted("t").replica), "below_min_isr", lambda *_: True)
+        assert (await s.produce("t", batch)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+@pytest.mark.parametrize("stored", [0, 1], ids=["new producer", "known producer"])
+def test_batches_behind_a_refused_one_are_refused_with_a_retriable_error(stored, monkeypatch):
+    async def scenario(s):
+        await s.create("t")
+        await s.produce("t", s.batch(b"another's"))
+        me = await s.identity()
+        sent = [s.batch(b"%d" % at, base_sequence=at, **me) for at in range(5)]
+        for batch in sent[:stored]:
+            assert (await s.produce("t", batch)).error_code == 0
+        await refuse_for_lack_of_replicas(s, sent[stored], monkeypatch)
+        for batch in sent[stored + 1 :]:
+            assert (await s.produce("t", batch)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+        for batch in sent[stored:]:
+            assert (await s.produce("t", batch)).error_code == 0
+        assert await s.values("t") == [b"another's", b"0", b"1", b"2", b"3", b"4"]
+
+    calm(scenario)
+
+
+def test_a_producer_that_gives_up_a_refused_batch_learns_of_the_gap(monkeypatch):
+    async def scenario(s):
+        await s.create("t")
+        me = await s.identity()
+        first, second, third = (s.batch(b"x", base_sequence=at, **me) for at in range(3))
+        assert (await s.produce("t", first)).error_code == 0
+        await refuse_for_lack_of_replicas(s, second, monkeypatch)
+        assert (await s.produce("t", third)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+        assert (await s.produce("t", third)).error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+
+    calm(scenario)
+
+
 def test_idempotent_duplicates_get_their_offset_and_gaps_an_error() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")

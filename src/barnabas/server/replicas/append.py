@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 _new: Final = tuple.__new__  # what a NamedTuple calls, without the call
 _NONE: Final = ErrorCode.NONE
+_OUT_OF_ORDER: Final = int(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 ACKS_ALL: Final = -1
 #: An uncompressed batch up to this size has its records checked on the loop (about 0.3 ms).
 WALK_INLINE_BYTES: Final = 16 * 1024
@@ -91,8 +92,8 @@ def append_batch(
         if header.codec or rules.codec > 0 or len(batch) > WALK_INLINE_BYTES:
             return None
         walked = walk(batch, header, rules, now_ms, limit=INFLATED_BYTES)
-        return _append_walked(hosted, batch, rules, walked, now_ms, within)
-    return _append(hosted, batch, header, rules, now_ms, within)
+        return _append_walked(broker, hosted, batch, rules, walked, now_ms, within)
+    return _append(broker, hosted, batch, header, rules, now_ms, within)
 
 
 async def check_batch_off_loop(
@@ -127,7 +128,7 @@ async def check_batch_off_loop(
         return Appended(error)
     if acks == ACKS_ALL and hosted.replica.below_min_isr(hosted.log.config.min_insync_replicas):
         return Appended(ErrorCode.NOT_ENOUGH_REPLICAS)
-    return _append_walked(hosted, batch, rules, walked, now_ms, within)
+    return _append_walked(broker, hosted, batch, rules, walked, now_ms, within)
 
 
 def _unreadable(error: ErrorCode, batch: memoryview) -> Appended:
@@ -192,6 +193,7 @@ def append_one(hosted: HostedPartition, record: OneRecord, value: bytes, now_ms:
 
 
 def _append_walked(
+    broker: Broker,
     hosted: HostedPartition,
     batch: memoryview,
     rules: ProduceRules,
@@ -206,10 +208,11 @@ def _append_walked(
             record_errors=tuple(walked.record_errors),
         )
     checked = batch if walked.replacement is None else memoryview(walked.replacement)
-    return _append(hosted, checked, read_header(checked), rules, now_ms, within)
+    return _append(broker, hosted, checked, read_header(checked), rules, now_ms, within)
 
 
 def _append(
+    broker: Broker,
     hosted: HostedPartition,
     batch: memoryview,
     header: BatchHeader,
@@ -226,6 +229,14 @@ def _append(
         else:
             guard, verified = within
             code, duplicate = log.producers.check(header, guard, verify=verified)
+        unsure = (
+            code == _OUT_OF_ORDER if code else not log.producers.has_sequence(header.producer_id)
+        )
+        if unsure and broker.refused_batches.precede(hosted.index, header):
+            return Appended(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                message="The batch before this one was refused; send both again.",
+            )
         if code:
             return Appended(ErrorCode(code))
         if duplicate is not None:

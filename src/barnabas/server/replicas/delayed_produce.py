@@ -111,6 +111,10 @@ class DelayedProduce:
         self._request = request
         self._outcomes = outcomes
         self._waiting = 0
+        for outcome in outcomes:
+            error = outcome.appended.error
+            if error and error.retriable:
+                broker.refused_batches.add(outcome.index, outcome.records)
 
     def wait(self, acks: int, timeout_ms: int) -> bool:
         """Register at every partition whose offset is not safe yet; false when none is left."""
