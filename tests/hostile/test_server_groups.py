@@ -3,6 +3,7 @@ memory, and an honest group beside them that is served."""
 
 from __future__ import annotations
 
+import select
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from itertools import count, islice
@@ -51,7 +52,7 @@ from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequestTopic,
 )
 from barnabas.wire.messages.txn_offset_commit_response import TxnOffsetCommitResponse
-from tests.hostile.target import Client, Target, request
+from tests.hostile.target import WAIT_SECONDS, Client, Target, request
 from tests.in_turn import in_turn
 
 JOIN, SYNC, HEARTBEAT, COMMIT, LEAVE, TXN_COMMIT = 7, 5, 4, 9, 4, 4
@@ -159,9 +160,10 @@ def test_members_that_wait_for_a_leader_that_never_syncs(target: Target) -> None
         ids = [join(client, group).member_id for client in clients]
         for client, each in zip(clients, ids, strict=True):
             client.send(request(join_request(group, each), JOIN))
-        # The first generation is its own, or that of all, as fast as the others come: in the first
-        # case they wait for it to join again, which it never does.
-        assert clients[0].receive()
+        # The first generation is of those whom the node reads first, whichever they are. The others
+        # wait for them to join again, which they never do.
+        answered, _, _ = select.select([client.socket for client in clients], [], [], WAIT_SECONDS)
+        assert answered
         for client, each in zip(clients, ids, strict=True):
             client.send(request(SyncGroupRequest(group, 1, each, None, "consumer", "range"), SYNC))
         honest_member(target)

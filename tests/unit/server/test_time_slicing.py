@@ -31,8 +31,10 @@ from barnabas.wire.layout import Where, place
 from barnabas.wire.limits import PLAIN_SLICE, SLICE
 from barnabas.wire.message import Field, Message
 from barnabas.wire.messages.broker_heartbeat_request import BrokerHeartbeatRequest
+from barnabas.wire.messages.create_acls_request import AclCreation
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
+from barnabas.wire.messages.delete_acls_request import DeleteAclsFilter
 from barnabas.wire.messages.describe_configs_request import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -90,6 +92,8 @@ def element(field: Field, number: int) -> Any:
             break
     if isinstance(made, DescribeConfigsResource):
         made.resource_type = 2  # one unknown type spoils the whole request
+    if isinstance(made, AclCreation | DeleteAclsFilter):
+        made = type(made)(2, f"t{number}", 3, "User:u", "*", 3, 3)  # and so does UNKNOWN here
     return made
 
 
