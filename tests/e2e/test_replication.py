@@ -91,6 +91,18 @@ def test_a_former_leader_cuts_off_what_nobody_else_has():
         assert hosted(cluster, 1, "t", lambda each: each.log.bases) == [0, 1]
 
 
+def test_a_producer_leaves_a_cut_off_node_that_goes_on_saying_that_it_leads():
+    config = {"broker.session.timeout.ms": 2_000, "broker.heartbeat.interval.ms": 200}
+    with Cluster(3, config, controllers=1) as cluster:
+        create(cluster, "t", [1, 2, 3])
+        settings = {"bootstrap_servers": cluster.bootstrap_servers, "request_timeout_ms": 1_500}
+        with Producer(delivery_timeout_ms=30_000, **settings) as producer:
+            producer.send("t", b"before").result()
+            cluster.isolate(1)
+            assert producer.send("t", b"meanwhile").result().offset == 1
+        cluster.heal()
+
+
 def test_a_lagging_follower_leaves_the_isr_and_too_few_refuse_writes():
     with Cluster(3, {**PATIENT, "replica.lag.time.max.ms": 600}, controllers=1) as cluster:
         create(cluster, "t", [1, 2, 3])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
@@ -55,6 +56,7 @@ class Cluster:
         self._connections: dict[int, Connection] = {}
         self._opening: dict[int, asyncio.Task[Connection]] = {}
         self._seed: Connection | None = None
+        self._suspect: int | None = None
         self._dialer = Dialer(ports, self.config)
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -240,9 +242,22 @@ class Cluster:
                 connection.close()
         return response
 
+    def suspect(self, node: int) -> None:
+        """A leader could not complete a write. It may be cut off from the cluster, and not know that
+        it leads no more: the next refresh asks another node."""
+        self._suspect = node
+
+    async def _metadata_source(self) -> Connection:
+        suspect, self._suspect = self._suspect, None
+        others = [node for node in self.metadata.nodes if node != suspect]
+        if suspect is not None and others:
+            with suppress(CannotConnect):
+                return await self.connection(others[self.ports.random.below(len(others))])
+        return await self.any_connection()
+
     async def _picture(self, request: MetadataRequest) -> MetadataResponse:
         """The answer of any node. One that gives none is the last to be asked again."""
-        connection = await self.any_connection()
+        connection = await self._metadata_source()
         for node, each in list(self._connections.items()):
             if each is connection:  # ask another node next time: this one's metadata may be stale
                 self._connections[node] = self._connections.pop(node)

@@ -9,7 +9,7 @@ from typing import Final
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import ClientError, error_code
+from barnabas.client.errors import ClientError, RequestTimedOut, error_code
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.calls import outcomes, produce_request
 from barnabas.client.producer.core import ProducerCore
@@ -21,6 +21,8 @@ from barnabas.wire.messages.produce_response import ProduceResponse
 
 _LAST_EXPLICIT_PRODUCE: Final = 11
 """From Produce 12 on the cluster adds partitions to a transaction by itself (KIP-890)."""
+_MAYBE_CUT_OFF: Final = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS)
+"""What a leader answers that no other node reaches, for as long as that lasts."""
 
 
 class Requests:
@@ -84,16 +86,20 @@ class Requests:
         self._core.request_done(node)
         now = self._cluster.ports.clock.monotonic_ms()
         if isinstance(response, ProduceResponse):
-            self._outcomes(batches, response, now)
+            self._outcomes(node, batches, response, now)
         else:
+            if isinstance(error, RequestTimedOut):
+                self._cluster.suspect(node)
             for batch in batches:
                 self._core.failed(batch, error or ClientError("no answer"), now)
         self._pump()
 
-    def _outcomes(self, batches: list[Batch], response: ProduceResponse, now: int) -> None:
+    def _outcomes(
+        self, node: int, batches: list[Batch], response: ProduceResponse, now: int
+    ) -> None:
         metadata = self._cluster.metadata
-        for node in response.node_endpoints:
-            metadata.met(node.node_id, node.host, node.port, node.rack)
+        for each in response.node_endpoints:
+            metadata.met(each.node_id, each.host, each.port, each.rack)
         for batch, entry in outcomes(batches, response, metadata):
             if entry is None:
                 self._core.failed(batch, ClientError("the answer leaves a partition out"), now)
@@ -104,5 +110,8 @@ class Requests:
                 moved = metadata.moved(
                     batch.topic, batch.partition, leader.leader_id, leader.leader_epoch
                 )
+                if entry.error_code in _MAYBE_CUT_OFF:
+                    self._cluster.suspect(node)
+                    self._core.stale_topics.add(batch.topic)
                 error = KafkaError(error_code(entry.error_code), entry.error_message)
                 self._core.failed(batch, error, now, moved=moved)
