@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from functools import partial
+from inspect import getsource, signature
 
 import pytest
 
@@ -16,6 +17,7 @@ from barnabas.zookeeper import leadership
 from tests.cluster import test_administration as administration
 from tests.cluster import test_failover as failover
 from tests.cluster.processes import barnabas, eventually
+from tests.e2e import test_replication as replication
 from tests.interop.zookeeper.servers import body, shell
 
 
@@ -45,6 +47,34 @@ def test_failover(test, connect, monkeypatch):
 def test_administration(test, connect):
     with Cluster(3, {"zookeeper.connect": connect}) as cluster:
         getattr(administration, test)(cluster)
+
+
+def name_of(value):
+    return getattr(value, "__name__", value)
+
+
+def replication_tests():
+    for name, test in vars(replication).items():
+        if name.startswith("test_"):
+            marks = [mark.args for mark in getattr(test, "pytestmark", [])]
+            cases = [{key: value} for key, values in marks for value in values] or [{}]
+            for case in cases:
+                yield pytest.param(test, case, id="-".join([name, *map(name_of, case.values())]))
+
+
+@pytest.mark.parametrize(("test", "arguments"), list(replication_tests()))
+def test_replication(test, arguments, connect, monkeypatch, tmp_path):
+    def on_zookeeper(nodes, config=(), *, directory=None, **_controllers):
+        config = {**dict(config), "zookeeper.connect": connect}
+        if "cluster.heal()" not in getsource(test):
+            return Cluster(nodes, config, directory=directory)
+        # These need a controller that all brokers reach: one more broker, which starts first.
+        return Cluster(nodes + 1, config, directory=directory).start(nodes + 1)
+
+    monkeypatch.setattr(replication, "Cluster", on_zookeeper)
+    if "tmp_path" in signature(test).parameters:
+        arguments = {**arguments, "tmp_path": tmp_path}
+    test(**arguments)
 
 
 def test_the_znodes_are_those_of_kafka(connect):
