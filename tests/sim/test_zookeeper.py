@@ -32,8 +32,9 @@ def check_seed(number: int, *, twice: bool) -> None:
         assert second.world.trace_hash() == seed.world.trace_hash(), f"two runs differ; {again}"
 
 
-@pytest.mark.parametrize("number", range(6))
+@pytest.mark.parametrize("number", [*range(6), 2090, 2160])
 def test_fixed_seeds(number: int) -> None:
+    """In the last two, controllers change while a broker waits for its former session to end."""
     check_seed(number, twice=number == 0)
 
 

@@ -137,7 +137,7 @@ class Lifecycle:
         assert request is not None
         config, clock = broker.config, broker.clock
         patience_ms = DUPLICATE_SESSIONS * config.get_int("broker.session.timeout.ms")
-        give_up_ms = clock.monotonic_ms() + patience_ms
+        give_up_ms, refused_in = 0, None
         while True:
             response = await self._channel.send(
                 request, BrokerRegistrationResponse, timeout_ms=None
@@ -146,6 +146,9 @@ class Lifecycle:
             if not code:
                 broker.broker_epoch = response.broker_epoch
                 return
+            # Each new controller gives the former process a new session.
+            if refused_in != (epoch := self._store.controller.epoch):
+                give_up_ms, refused_in = clock.monotonic_ms() + patience_ms, epoch
             passing = (ErrorCode.DUPLICATE_BROKER_REGISTRATION, ErrorCode.REQUEST_TIMED_OUT)
             if code not in passing or clock.monotonic_ms() >= give_up_ms:
                 raise self._refusal(code)
