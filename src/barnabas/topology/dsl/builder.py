@@ -53,6 +53,10 @@ class StreamsBuilder:
     ) -> streams.KStream[Any, V]: ...
     @overload
     def stream(
+        self, topics: Topics, *, key: Serde[K], **options: Unpack[Consumed]
+    ) -> streams.KStream[K, Any]: ...
+    @overload
+    def stream(
         self, topics: Topics, *, key: Any = None, value: Any = None, **options: Unpack[Consumed]
     ) -> streams.KStream[Any, Any]: ...
     def stream(
@@ -76,6 +80,14 @@ class StreamsBuilder:
     ) -> tables.KTable[K, V]: ...
     @overload
     def table(
+        self, topic: str, *, value: Serde[V], **options: Unpack[ConsumedTable]
+    ) -> tables.KTable[Any, V]: ...
+    @overload
+    def table(
+        self, topic: str, *, key: Serde[K], **options: Unpack[ConsumedTable]
+    ) -> tables.KTable[K, Any]: ...
+    @overload
+    def table(
         self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]
     ) -> tables.KTable[Any, Any]: ...
     def table(
@@ -89,6 +101,14 @@ class StreamsBuilder:
     def global_table(
         self, topic: str, *, key: Serde[K], value: Serde[V], **options: Unpack[ConsumedTable]
     ) -> tables.GlobalKTable[K, V]: ...
+    @overload
+    def global_table(
+        self, topic: str, *, value: Serde[V], **options: Unpack[ConsumedTable]
+    ) -> tables.GlobalKTable[Any, V]: ...
+    @overload
+    def global_table(
+        self, topic: str, *, key: Serde[K], **options: Unpack[ConsumedTable]
+    ) -> tables.GlobalKTable[K, Any]: ...
     @overload
     def global_table(
         self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]

@@ -1,0 +1,59 @@
+"""An editor knows the arguments of each lambda: mypy checks the `assert_type` calls of this file."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, assert_type
+
+import pytest
+
+from barnabas.serialization import Json, Long, String
+from barnabas.streams import JoinWindows, KStream, KTable, StreamsBuilder, TimeWindows, Windowed
+
+
+@dataclass
+class Order:
+    customer: str
+    cents: int
+
+
+async def price(order: Order) -> float:
+    return order.cents / 100
+
+
+def typed(builder: StreamsBuilder) -> None:
+    orders = builder.stream("orders", key=Long(), value=Json(Order))
+    names = builder.table("names", key=String(), value=String())
+    assert_type(orders, KStream[int, Order])
+    assert_type(builder.stream("keys", key=String()), KStream[str, Any])
+    assert_type(builder.table("values", value=Long()), KTable[Any, int])
+    assert_type(orders.map_values(lambda order: order.cents), KStream[int, int])
+    assert_type(orders.map_values(price), KStream[int, float])
+    assert_type(orders.map(lambda key, order: (order.customer, key)), KStream[str, int])
+    assert_type(orders.flat_map_values(lambda order: order.customer.split()), KStream[int, str])
+
+    by_customer = orders.select_key(lambda _, order: order.customer)
+    named = by_customer.left_join(names, lambda order, name: (order.cents, name))
+    assert_type(named, KStream[str, tuple[int, str | None]])
+    pairs = orders.join(orders, lambda a, b: a.cents + b.cents, JoinWindows(timedelta(1)))
+    assert_type(pairs, KStream[int, int])
+    owners = orders.to_table().join(names, lambda _, name: name, on=lambda _, order: order.customer)
+    assert_type(owners, KTable[int, str])
+
+    grouped = orders.group_by(lambda _, order: order.customer, key=String())
+    totals = grouped.aggregate(lambda: 0.0, lambda _, order, total: total + order.cents)
+    assert_type(totals, KTable[str, float])
+    counts = grouped.windowed_by(TimeWindows(timedelta(1))).count()
+    assert_type(counts.to_stream(), KStream[Windowed[str], int])
+
+
+@pytest.mark.soak
+def test_types_follow_from_the_serdes() -> None:
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", __file__]
+    root = Path(__file__).parents[2]
+    done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
