@@ -124,10 +124,13 @@ class Routes:
     def _lookup(self, store: ReadOnlyStore, text: str, options: Mapping[str, str]) -> Reply:
         key = _key(store, text, options.get("key"))
         start, end = _number(options, "from", 0), _number(options, "to", FOREVER)
-        if store.kind == "window":
-            return Reply(200, _rows(store.fetch(key, start, end, limit=_limit(options))))
-        if store.kind == "session":
-            return Reply(200, _rows(store.find_sessions(key, start, end, limit=_limit(options))))
+        if store.kind in ("window", "session"):
+            find = store.fetch if store.kind == "window" else store.find_sessions
+            limit = _limit(options)
+            if rows := find(key, start, end, limit=max(limit, 1)):
+                return Reply(200, _rows(rows[:limit]))
+            span = " in this time range" if options.keys() & {"from", "to"} else ""
+            return Reply(404, {"error": f"{store.name!r} has no such key{span}."})
         if store.kind == "versioned":
             found = store.get(key, _number(options, "as_of", FOREVER))
         else:
