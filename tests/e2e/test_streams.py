@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from datetime import timedelta
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
@@ -23,10 +24,12 @@ from barnabas.serialization import Json, Long, String
 from barnabas.streams import (
     KafkaStreams,
     RecordError,
+    SessionWindows,
     State,
     StoreNotAvailable,
     StreamsBuilder,
     StreamsError,
+    TimeWindows,
     TopologyError,
     UnknownStore,
 )
@@ -246,6 +249,70 @@ def test_start_raises_what_is_wrong(node, tmp_path, free_port):
         KafkaStreams(builder.build(), settings, bootstrap_servers=node.bootstrap_servers).start()
     with pytest.raises(StreamsError, match=f"Cannot start: .*{free_port}"):
         KafkaStreams(builder.build(), settings, bootstrap_servers=f"127.0.0.1:{free_port}").start()
+
+
+FAILING = """
+import asyncio, sys
+from barnabas.streams import KafkaStreams, StreamsBuilder
+
+topic, address, how, processes = sys.argv[1:]
+builder = StreamsBuilder()
+builder.stream(topic).foreach(lambda key, value: 1 / int(value))
+streams = KafkaStreams(
+    builder.build(), application_id=topic, bootstrap_servers=address, processes=processes
+)
+
+async def enter():
+    async with streams:
+        pass
+
+asyncio.run(enter()) if how == "async" else getattr(streams, how)()
+"""
+
+
+def failure_of(directory, *arguments):
+    """The lines that the program `FAILING` writes to stderr."""
+    (directory / "failing.py").write_text(FAILING)
+    command = [sys.executable, "failing.py", *map(str, arguments)]
+    done = subprocess.run(command, cwd=directory, capture_output=True, timeout=110, check=False)
+    assert done.returncode == 1
+    return done.stderr.decode().splitlines()
+
+
+@pytest.mark.parametrize("how", [("run", 1), ("run", 2), ("start", 1), ("async", 1)], ids=str)
+def test_a_program_without_a_broker_ends_with_one_line(how, tmp_path, free_port):
+    (line,) = failure_of(tmp_path, "orders", f"127.0.0.1:{free_port}", *how)
+    assert line.startswith(f"StreamsError: Cannot start: 127.0.0.1:{free_port}: ")
+    assert line.endswith(". Start a broker with `barnabas start`, or correct bootstrap.servers.")
+
+
+def test_a_program_without_its_input_ends_with_one_line(node, tmp_path):
+    (line,) = failure_of(tmp_path, "absent", node.bootstrap_servers, "run", 1)
+    assert line.startswith("TopologyError: ")
+    assert "`barnabas topics create absent`" in line
+
+
+@pytest.mark.parametrize("processes", [1, 2])
+def test_a_program_whose_step_fails_ends_with_its_own_traceback(node, app, tmp_path, processes):
+    send(node, app.topic, [("a", 0)], partition=1)
+    lines = failure_of(tmp_path, app.topic, node.bootstrap_servers, "run", processes)
+    assert any('failing.py", line 7' in line for line in lines)
+    assert not any("barnabas/streams/" in line for line in lines)
+    assert re.match("RecordError: .*partition 1, offset 0", lines[-1])
+
+
+@pytest.mark.parametrize("windows", [TimeWindows, SessionWindows])
+def test_a_key_without_windows_is_not_found(node, app, tmp_path, windows):
+    builder = StreamsBuilder()
+    grouped = builder.stream(app.topic, key=String()).group_by_key()
+    grouped.windowed_by(windows(timedelta(minutes=1))).count(store="counts")
+    send(node, app.topic, [("a", 1)])
+    settings = {"application.id": app.topic, "bootstrap.servers": node.bootstrap_servers}
+    with KafkaStreams(builder.build(), settings, state_dir=tmp_path, http_listener=0) as streams:
+        until(lambda: streams.state is State.RUNNING and streams.store("counts").fetch("a"))
+        url = f"{streams.status()[0].endpoint}/stores/counts"
+        assert [row["value"] for row in json.loads(get(f"{url}/a")[1])] == [1]
+        assert [get(f"{url}/{path}")[0] for path in ("b", "a?to=1", "a?limit=0")] == [404, 404, 200]
 
 
 def test_the_command_shows_the_users_own_traceback(node, app, tmp_path):

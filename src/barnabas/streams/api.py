@@ -7,18 +7,20 @@ import gc
 import logging
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from types import TracebackType
 from typing import Final, Self
 
 from barnabas.host.background import LoopThread
 from barnabas.host.disk import HostDisk
 from barnabas.host.random_ import HostRandom
 from barnabas.streams.config import streams_settings
-from barnabas.streams.errors import StoreNotAvailable
+from barnabas.streams.errors import StoreNotAvailable, cause_traceback
 from barnabas.streams.instance import Application, Instance, persistent_by_default
 from barnabas.streams.processes import ProcessGroup
 from barnabas.streams.progress import RestoreDisplay
@@ -26,7 +28,7 @@ from barnabas.streams.queries import Answer, KeyLocation, Query, ReadOnlyStore
 from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import clean_up
 from barnabas.streams.status import ProcessStatus, State, prometheus
-from barnabas.topology import Topology
+from barnabas.topology import StreamsError, Topology
 
 CLOSE_TIMEOUT_S: Final = 30.0
 YOUNG_OBJECTS: Final = 50_000
@@ -111,9 +113,10 @@ class KafkaStreams:
         """Process until Ctrl-C or SIGTERM, then commit and return. Raises what stops it earlier.
 
         Logs to stderr unless the program has set up logging, and shows the progress of restores.
+        A `StreamsError` that the program does not catch is printed without this library's frames.
         """
         display = RestoreDisplay()
-        with _default_logging(), _fewer_collections():
+        with _brief_if_uncaught(), _default_logging(), _fewer_collections():
             runner = self._launch(None)
             try:
                 with _stop_signals(lambda: runner.stop(CLOSE_TIMEOUT_S)):
@@ -126,13 +129,14 @@ class KafkaStreams:
 
     def start(self) -> Self:
         """Check the topics and begin in the background. Raises `StreamsError` if it cannot."""
-        runner = self._launch(None)
-        try:
-            runner.started.result()
-        except BaseException:
-            with suppress(Exception):
-                self.close()
-            raise
+        with _brief_if_uncaught():
+            runner = self._launch(None)
+            try:
+                runner.started.result()
+            except BaseException:
+                with suppress(Exception):
+                    self.close()
+                raise
         return self
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -171,12 +175,13 @@ class KafkaStreams:
         self.close()
 
     async def __aenter__(self) -> Self:
-        runner = self._launch(asyncio.get_running_loop())
-        try:
-            await _outcome(runner.started)
-        except asyncio.CancelledError:
-            await self.__aexit__()
-            raise
+        with _brief_if_uncaught():
+            runner = self._launch(asyncio.get_running_loop())
+            try:
+                await _outcome(runner.started)
+            except asyncio.CancelledError:
+                await self.__aexit__()
+                raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -243,6 +248,29 @@ class KafkaStreams:
 async def _outcome(future: Future[None]) -> None:
     """Await a future without cancelling it when the caller is cancelled."""
     await asyncio.shield(asyncio.wrap_future(future))
+
+
+@contextmanager
+def _brief_if_uncaught() -> Iterator[None]:
+    """After a `StreamsError` in the block, such errors end the program with just their message.
+
+    The error is raised unchanged, and an exception hook that the program has set stays in place.
+    """
+    try:
+        yield
+    except StreamsError:
+        if sys.excepthook is sys.__excepthook__:
+            sys.excepthook = _print_uncaught
+        raise
+
+
+def _print_uncaught(
+    kind: type[BaseException], error: BaseException, frames: TracebackType | None
+) -> None:
+    if isinstance(error, StreamsError):
+        sys.stderr.write(f"{cause_traceback(error)}{kind.__name__}: {error}\n")
+    else:
+        sys.__excepthook__(kind, error, frames)
 
 
 @contextmanager

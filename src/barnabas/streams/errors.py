@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import traceback
+
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.errors import AuthenticationFailed, ClientError, DeliveryFailed
-from barnabas.topology.errors import StreamsError
+from barnabas.client.errors import AuthenticationFailed, CannotConnect, ClientError, DeliveryFailed
+from barnabas.topology.errors import RecordError, StreamsError
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 _ABORTED = frozenset(
@@ -64,3 +66,27 @@ def is_recoverable(error: BaseException) -> bool:
     if isinstance(error, KafkaError):
         return error.code.retriable or error.code in _ABORTED
     return isinstance(error, ClientError | RollbackNeeded | StorageError)
+
+
+def cannot_start(error: Exception) -> StreamsError:
+    """A client's error during the start, with what to do about it."""
+    cause, advice = root_cause(error), ""
+    if isinstance(cause, AuthenticationFailed):
+        advice = " Check security.protocol and the ssl.* and sasl.* settings."
+    elif isinstance(cause, CannotConnect):
+        advice = " Start a broker with `barnabas start`, or correct bootstrap.servers."
+    return StreamsError(f"Cannot start: {str(error).rstrip('.')}.{advice}")
+
+
+def cause_traceback(error: BaseException) -> str:
+    """The traceback worth showing with a `StreamsError`: that of the user's code, or of a bug.
+
+    It is empty if the message says it all. Errors of worker processes carry theirs as a note.
+    """
+    cause = error.__cause__
+    if cause is None:
+        return "".join(getattr(error, "__notes__", []))
+    expected = isinstance(cause, ClientError | KafkaError | AdminError | StreamsError | OSError)
+    if expected and not isinstance(error, RecordError):
+        return ""
+    return "".join(traceback.format_exception(cause))

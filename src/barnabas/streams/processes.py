@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from barnabas.host.background import LoopThread
 from barnabas.host.clock import monotonic_ms
-from barnabas.streams.errors import StoreNotAvailable
+from barnabas.streams.errors import StoreNotAvailable, cause_traceback
 from barnabas.streams.instance import Application, Instance
 from barnabas.streams.queries import Answer, Query
 from barnabas.streams.status import ProcessStatus, State
@@ -40,12 +40,15 @@ class _Report(NamedTuple):
 
 def _portable(error: BaseException) -> BaseException:
     """The error as it can cross a pipe, with its tracebacks as a note."""
-    text = "".join(traceback.format_exception(error.__cause__ or error))
+    if isinstance(error, StreamsError):
+        text = cause_traceback(error)
+    else:
+        text = "".join(traceback.format_exception(error))
     try:
         copy: BaseException = pickle.loads(pickle.dumps(error))
     except Exception:
         copy = StreamsError(str(error))
-    if error.__cause__ is not None or not isinstance(error, StreamsError):
+    if text:
         copy.add_note(f"In the worker process:\n{text}")
     return copy
 

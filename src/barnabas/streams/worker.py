@@ -28,7 +28,7 @@ from barnabas.ports import Ports
 from barnabas.streams.assignor import MemberState, TaskId
 from barnabas.streams.collector import RecordCollector
 from barnabas.streams.config import Settings
-from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
+from barnabas.streams.errors import RollbackNeeded, cannot_start, is_recoverable, root_cause
 from barnabas.streams.global_state import GlobalState
 from barnabas.streams.protocol import Assignment, Subscription, Topics
 from barnabas.streams.reader import PartitionReader
@@ -124,7 +124,7 @@ class Worker:
             await self.collector.open()
             await self.global_state.start(topics)
         except (ClientError, KafkaError, AdminError) as error:
-            raise StreamsError(f"Cannot start: {error}") from error
+            raise cannot_start(error) from error
         await self.tasks.open_existing()
         identity = Subscription(
             self._ports.random.bytes(8).hex(),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import traceback
 from typing import NamedTuple
 
 import click
@@ -55,7 +54,8 @@ def run(program: str, bootstrap: str, **options: object) -> None:
     -X and --command-config take any setting of Streams or its clients.
     """
     from barnabas.cli.streams_program import load
-    from barnabas.streams import KafkaStreams, RecordError, StreamsError
+    from barnabas.streams import KafkaStreams, StreamsError
+    from barnabas.streams.errors import cause_traceback
 
     given = given_settings()
     config: dict[str, object] = {**given.file, **given.flags}
@@ -76,9 +76,7 @@ def run(program: str, bootstrap: str, **options: object) -> None:
         found.run()
     except StreamsError as error:
         cause = error.__cause__
-        if isinstance(error, RecordError):
-            told = traceback.format_exception(cause) if cause else getattr(error, "__notes__", [])
-            sys.stderr.write("".join(told))
+        sys.stderr.write(cause_traceback(error))
         known = explain(cause) if isinstance(cause, Exception) else None
         if known is not None and known.code is Exit.CANNOT_CONNECT:
             raise known from None
