@@ -8,6 +8,8 @@ import sys
 import threading
 import time
 from collections import Counter, defaultdict
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from random import Random
 
 import pytest
@@ -17,7 +19,7 @@ from barnabas.config.cluster import cluster_properties
 from barnabas.streams import KafkaStreams, State
 from barnabas.sync import Admin, Consumer, Producer
 from tests.cluster.processes import Member, eventually
-from tests.interop.kafka import HOST, REPOSITORY
+from tests.interop.kafka import HOST, REPOSITORY, free_port
 from tests.sim.stream_run import WINDOW_MS, long, topology
 
 PARTITIONS = 3
@@ -36,7 +38,7 @@ class Run:
 
     def __init__(self, bootstrap, directory, seed):
         self.bootstrap, self.directory, self.random = bootstrap, directory, Random(seed)
-        self.processes = {}
+        self.processes, self.ports = {}, [free_port(), free_port()]
         self.sums, self.counts = defaultdict(list), Counter()
         self.got_sums, self.got_counts = defaultdict(list), {}
         self.enough = threading.Event()
@@ -59,12 +61,19 @@ class Run:
             "tests.sim.stream_run:topology",
         ]
         command += ["-b", self.bootstrap, "--state-dir", self.directory / f"state{number}"]
+        command += ["--http", str(self.ports[number])]
         command += [f"-X{name}={value}" for name, value in SETTINGS.items()]
         self.processes[number] = subprocess.Popen(command, cwd=REPOSITORY)
 
     def kill(self, number):
         self.processes[number].kill()
         self.processes.pop(number).wait()
+
+    def healthy(self, number):
+        with suppress(OSError), closing(HTTPConnection(HOST, self.ports[number])) as connection:
+            connection.request("GET", "/health")
+            return connection.getresponse().status == 200
+        return False
 
     def feed(self):
         random, start = Random(1), int(time.time() * 1_000)
@@ -117,6 +126,8 @@ class Run:
         eventually(lambda: self.read() >= total <= sum(self.got_counts.values()), "all results")
         assert self.got_sums == self.sums
         assert self.got_counts == self.counts
+        # One instance may have done all the work. SIGTERM would kill the other while it imports.
+        eventually(lambda: all(map(self.healthy, self.processes)), "both instances to run")
         for process in self.processes.values():
             process.terminate()
         assert [each.wait(90) for each in self.processes.values()] == [0, 0]
