@@ -124,6 +124,22 @@ async def test_a_changelog_that_ends_in_an_aborted_transaction_is_restored(sim):
 
 
 @simulated
+async def test_a_changelog_with_gaps_from_compaction_is_restored(sim):
+    eager = {"topic.segment.ms": 1_000, "topic.min.cleanable.dirty.ratio": 0}
+    app = await counted(sim, 4, EOS | eager)
+
+    async def compacted():
+        return len(await sim.rows(LOG)) <= 2 * len(KEYS)
+
+    await sim.until(compacted, "the changelog is compacted")
+    app.kill()
+    app.start(lose_state=True)
+    await sim.send("in", ROUND)
+    await expect_counts(sim, 5)
+    assert app.progress[-1].records <= 2 * len(KEYS) < app.progress[-1].end
+
+
+@simulated
 async def test_a_rebalance_goes_through_while_a_restore_waits_for_an_open_transaction(sim):
     first = await counted(sim, partitions=2)
     await first.stop()
