@@ -48,7 +48,7 @@ def command(contender: str) -> list[str]:
     if contender == "barnabas":
         return [sys.executable, str(HERE / "barnabas_jobs.py")]
     if contender == "quix":
-        if not PEERS.exists():
+        if not any(PEERS.glob("lib/*/site-packages/quixstreams")):
             subprocess.run([sys.executable, "-m", "venv", PEERS], check=True)
             subprocess.run([PEERS / "bin/pip", "install", "-q", "quixstreams==3.28.1"], check=True)
         return [str(PEERS / "bin/python"), str(HERE / "quix_jobs.py")]
@@ -112,8 +112,12 @@ class Bench:
                     if done >= events:
                         break
                     time.sleep(0.03)
+                if process.poll() is not None:
+                    sys.exit(f"{contender} exited with code {process.returncode}")
                 if len(samples) < 3:
-                    sys.exit(f"{contender} committed {len(samples)} times: give it more --events")
+                    sys.exit(
+                        f"{contender} committed {len(samples)} times: give it more --events or --keys"
+                    )
                 peak = _resident(process.pid, "VmHWM")
             finally:
                 process.kill()
@@ -122,14 +126,17 @@ class Bench:
         return Result((last - first) / (ended - began), peak / 1e6), application
 
     def restore(self, application: str, topic: str) -> str:
-        """Restore the state of a finished `count` job into an empty directory."""
+        """Restore the state of a finished `count` job into an empty directory.
+
+        The time runs from the first restored batch to the last.
+        """
         self.admin.remove_members_from_consumer_group(application)
-        marks: list[tuple[float, float]] = []
+        marks: list[tuple[float, float, int]] = []
         records: dict[int, int] = {}
 
         def note(progress) -> None:
-            marks.append((time.monotonic(), time.process_time()))
             records[progress.partition] = progress.records
+            marks.append((time.monotonic(), time.process_time(), sum(records.values())))
 
         streams = KafkaStreams(
             topology("count", topic, ""),
@@ -142,9 +149,9 @@ class Bench:
         with streams:
             while streams.state is not State.RUNNING:
                 streams.wait(0.1)
-        wall, cpu = (end - start for start, end in zip(marks[0], marks[-1], strict=True))
-        total = sum(records.values())
-        return f"{total:,} records: {number(total / wall)} a second, {number(total / cpu)} per CPU-second"
+        wall, cpu, timed = (end - start for start, end in zip(marks[0], marks[-1], strict=True))
+        rates = f"{number(timed / wall)} a second, {number(timed / cpu)} per CPU-second"
+        return f"{sum(records.values()):,} records: {rates}"
 
     def first_result(self, topic: str) -> float:
         """Seconds from `start()` to the first window that a consumer reads."""
