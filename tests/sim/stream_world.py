@@ -10,6 +10,7 @@ from collections import defaultdict
 from functools import partial
 
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
@@ -25,6 +26,7 @@ from barnabas.streams.worker import Worker, WorkerOptions
 from barnabas.testing.sim import SimWorld
 from barnabas.topology.batches import RecordColumns
 from barnabas.topology.state.backend import MemoryBackend
+from barnabas.wire.errors import ErrorCode
 from tests.cluster.test_controller import Member
 from tests.sim.node_host import CONTROLLER_PORT, DATA, PORT, NodeHost
 
@@ -177,7 +179,11 @@ class StreamWorld:
 
     async def create(self, topic, partitions, **configs):
         configs = {name.replace("_", "."): value for name, value in configs.items()}
-        await self.client(self.admin.create_topics([NewTopic(topic, partitions, -1, configs)]))
+        try:
+            await self.client(self.admin.create_topics([NewTopic(topic, partitions, -1, configs)]))
+        except AdminError as error:  # after a lost response, the retry finds the topic
+            if getattr(error.failures[topic], "code", None) != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
 
     async def send(self, topic, rows, **options):
         """`rows`: (key, value) as bytes."""
