@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from barnabas.cli.exits import Exit, Failure
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import ClusterDescription, QuorumDescription, QuorumReplica
 from barnabas.client.admin.errors import AdminError
@@ -61,6 +62,18 @@ async def all_topics(admin: Admin) -> list[TopicDescription]:
         return list((await admin.describe_topics(names)).values())
     except AdminError as error:
         return list(error.results.values())
+
+
+async def required_quorum(admin: Admin) -> QuorumDescription:
+    """The quorum. Raises `Failure` if the cluster has none."""
+    try:
+        return await admin.describe_metadata_quorum()
+    except UnsupportedVersion:
+        raise Failure(
+            "This cluster does not offer a Raft quorum; a cluster on ZooKeeper has none.",
+            Exit.FAILED,
+            "See its controller with: barnabas cluster describe",
+        ) from None
 
 
 async def quorum_or_reason(admin: Admin) -> QuorumDescription | str | None:

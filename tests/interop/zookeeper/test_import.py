@@ -180,6 +180,8 @@ def test_to_zookeeper_and_on_to_raft(old, ensemble, connect, tmp_path):
         Broker({"zookeeper.connect": connect, "broker.id": 3}).start()
     with Cluster(3, {**OURS, "zookeeper.connect": connect}, directory=tmp_path) as cluster:
         check(cluster, before, RECORDS)
+        quorum = barnabas("cluster", "quorum", "-b", cluster.bootstrap_servers, ok=False)
+        assert "a cluster on ZooKeeper has none" in quorum.stderr
 
     barnabas("zookeeper", "import", "--from", connect, *configs(tmp_path, None), "--execute")
     with Cluster(3, OURS, directory=tmp_path) as cluster:
@@ -197,7 +199,8 @@ def test_to_raft(old, tmp_path):
     assert files(tmp_path) == untouched
     (tmp_path / "marker").rename(marker)
 
-    barnabas(*command, "--execute")
+    assert "also run for: node 2, node 3." in barnabas(*command[:6], "--execute").stderr
+    assert "Start each node" in barnabas(*command, "--execute").stderr
     with Cluster(3, OURS, directory=tmp_path) as cluster:
         check(cluster, before, RECORDS)
     assert "runs on Raft already" in barnabas(*command, "--execute", ok=False).stderr

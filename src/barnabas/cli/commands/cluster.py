@@ -13,6 +13,7 @@ from barnabas.cli.cluster_state import (
     lag,
     partition_state,
     quorum_or_reason,
+    required_quorum,
     some,
     with_fenced,
 )
@@ -143,7 +144,7 @@ def _plain(found: _Overview) -> dict[str, object]:
 @output_option
 def quorum(bootstrap: str, output: str) -> None:
     """Show the metadata quorum: leader, epoch, high watermark, and how far each replica is."""
-    found = with_admin(bootstrap, Admin.describe_metadata_quorum)
+    found = with_admin(bootstrap, required_quorum)
     if output != "table":
         emit(_plain_quorum(found), output)
         return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from barnabas.cli.cluster_state import required_quorum
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import bootstrap_option, examples, parse_address
 from barnabas.cli.output import note
@@ -34,7 +35,7 @@ def add_controller(node: int, address: str, bootstrap: str) -> None:
         await _need_dynamic(admin)
         until_ms = clock.monotonic_ms() + PATIENCE_MS
         while True:
-            quorum = await admin.describe_metadata_quorum()
+            quorum = await required_quorum(admin)
             if _voter(quorum, node) is not None:
                 raise Failure(
                     f"Node {node} is a voter already.",
@@ -67,7 +68,7 @@ def remove_controller(node: int, bootstrap: str) -> None:
 
     async def work(admin: Admin) -> None:
         await _need_dynamic(admin)
-        voter = _voter(await admin.describe_metadata_quorum(), node)
+        voter = _voter(await required_quorum(admin), node)
         if voter is None:
             hint = "`barnabas cluster quorum` lists the voters."
             raise Failure(f"Node {node} is not a voter.", Exit.NOT_FOUND, hint)

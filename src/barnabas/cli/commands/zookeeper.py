@@ -78,6 +78,7 @@ def import_(
 
     try:
         source, nodes = _source(address, from_config), _nodes(files)
+        _need_another_place(source, nodes[0])
         with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(_import(source, nodes, execute=execute))
     except (ZooKeeperError, BadDirectory, ConfigError, MetadataError) as error:
@@ -125,6 +126,16 @@ def _nodes(files: Sequence[str]) -> list[BrokerConfig]:
     return nodes
 
 
+def _need_another_place(source: ZooKeeperSettings, node: BrokerConfig) -> None:
+    if node.zookeeper is not None and node.zookeeper.address == source.address:
+        raise Failure(
+            f"--config names the old cluster itself, {source.address}.",
+            Exit.USAGE,
+            "Give zookeeper.connect a new chroot, or for Raft replace it with process.roles, "
+            "controller.quorum.voters and a controller listener.",
+        )
+
+
 @asynccontextmanager
 async def _opened(settings: ZooKeeperSettings, ports: Ports) -> AsyncIterator[Tree]:
     from barnabas.host.zookeeper import open_client
@@ -162,10 +173,21 @@ async def _import(source: ZooKeeperSettings, nodes: list[BrokerConfig], *, execu
                     convert_to_raft(directories, ports, found.cluster_id, node.node_id, records)
     if not execute:
         note("Nothing was changed. Add --execute to import.")
-    elif nodes[0].zookeeper is None:
-        note("Imported. Do the same for every other node, and only then start them.")
+    elif nodes[0].zookeeper is None and (others := _other_nodes(nodes, image)):
+        note(f"Imported. Start no node before the import has also run for: {others}.")
     else:
-        note("Imported. Start each broker with `barnabas start --config FILE`.")
+        note("Imported. Start each node with `barnabas start --config FILE`.")
+
+
+def _replica_holders(image: MetadataImage) -> set[int]:
+    topics = image.topics.by_id.values()
+    return {node for topic in topics for p in topic.partitions.values() for node in p.replicas}
+
+
+def _other_nodes(nodes: list[BrokerConfig], image: MetadataImage) -> str:
+    """The voters and holders of replicas that this run has not converted; empty if none."""
+    needed = _replica_holders(image).union(*(node.quorum_voters for node in nodes))
+    return ", ".join(f"node {n}" for n in sorted(needed - {node.node_id for node in nodes}))
 
 
 async def _read(source: ZooKeeperSettings, ports: Ports) -> Export:
@@ -217,7 +239,7 @@ def _need_one_batch(found: Export) -> None:
 
 def _describe(found: Export, image: MetadataImage, source: ZooKeeperSettings) -> None:
     partitions = [p for topic in image.topics.by_id.values() for p in topic.partitions.values()]
-    brokers = sorted({broker for each in partitions for broker in each.replicas})
+    brokers = sorted(_replica_holders(image))
     users = {user for _, user in image.scram.credentials}
     contents = (
         counted(len(image.topics.by_id), "topic"),
