@@ -2,6 +2,8 @@
 
 import base64
 import json
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
 
 import pyarrow.parquet as pq
 import pytest
@@ -9,6 +11,9 @@ from click.testing import CliRunner
 from google.protobuf import duration_pb2
 
 from barnabas.cli.commands.sql import command
+from barnabas.connect import Schema
+from barnabas.connect.config import Config
+from barnabas.connect.converters.json_ import JsonConverter
 from barnabas.serialization import Avro, Context, RegistryClient, header
 from barnabas.sql import NoFields, Session, SqlError, UnknownTopic, query, spool
 from barnabas.sync import Producer
@@ -169,3 +174,74 @@ def test_registry_values_are_decoded(broker):
         with Session(**options) as decoding:
             result = decoding.execute("select sum(seconds) s from typed")
             assert (result.table().to_pylist(), result.unparsed) == ([{"s": 321}], {"typed": 2})
+
+
+def envelope(schema, value):
+    """As a source connector writes it by default."""
+    defaults = {each.name: each.default for each in JsonConverter.settings}
+    return JsonConverter(Config(defaults, {})).encode("topic", schema, value)
+
+
+def test_connects_envelope_is_unwrapped(broker, session):
+    money = Schema.decimal(2)
+    line = Schema.struct({"price": money})
+    fields = {"id": Schema.INT32, "total": money.as_optional(), "day": Schema.DATE}
+    fields |= {"at": Schema.TIMESTAMP, "clock": Schema.TIME, "lines": Schema.array(line)}
+    order = {
+        "id": 1,
+        "total": Decimal("-12345678901234567890.10"),
+        "day": date(1969, 7, 20),
+        "at": datetime(2026, 1, 2, 3, 4, 5, 6000, UTC),
+        "clock": time(23, 59),
+        "lines": [{"price": Decimal("0.10")}, {"price": Decimal("0.20")}],
+    }
+    orders = [order, order | {"id": 2, "total": None}]
+    values = [envelope(Schema.struct(fields), each) for each in orders]
+    send(broker, "wrapped", values, key=envelope(Schema.STRING, 'k"1'))
+    send(broker, "wrapped", [None, {"schema": None, "payload": None}, {"id": 3}])
+    sql = "select * exclude (_timestamp, _partition, _offset, _headers) from wrapped"
+    found = rows(session, f"{sql} order by _offset")
+    assert found[:2] == [each | {"_key": 'k"1'} for each in orders]
+    assert [row["id"] for row in found[2:]] == [None, None, 3]
+
+
+def test_only_an_envelope_is_unwrapped(broker, session):
+    own = [{"schema": "v2", "payload": 1}, {"schema": None, "payload": 2, "id": 7}]
+    day = {"type": "int32", "name": "org.apache.kafka.connect.data.Date"}
+    wrapped = [envelope(Schema.STRING, "a line"), {"payload": {"id": 8}, "schema": None}]
+    send(broker, "lookalike", [*own, *wrapped, {"schema": day, "payload": "x"}])
+    result = session.execute("select payload, id, value from lookalike order by _offset")
+    found = [tuple(row.values()) for row in result.table().to_pylist()]
+    assert found == [(1, None, None), (2, 7, None), (None, None, "a line"), (None, 8, None)]
+    assert "does not match its Connect schema" in result.warnings[0]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_declared_type_loses_no_value_of_another_type(broker, session, order):
+    def price(text):
+        number = Decimal(text)
+        schema = Schema.struct({"price": Schema.decimal(-number.as_tuple().exponent)})
+        return envelope(schema, {"price": number})
+
+    day = envelope(Schema.struct({"day": Schema.DATE}), {"day": date(2026, 1, 2)})
+    topic = f"changed{order + 1}"
+    send(broker, topic, [price("1.5"), price("0.125"), day, {"day": "soon"}][::order])
+    sql = f"select sum(price) p, min(day) a, max(day) b from {topic}"
+    assert rows(session, sql) == [{"p": 1.625, "a": "2026-01-02", "b": "soon"}]
+
+
+def test_debeziums_types_are_decoded(broker, session):
+    given = {
+        "time.Date": ("int32", 1, "1970-01-02"),
+        "time.MicroTime": ("int64", 86_400 * 10**6, "24:00:00"),
+        "time.Timestamp": ("int64", 9223372036825200000, "infinity"),
+        "time.MicroTimestamp": ("int64", 1, "1970-01-01 00:00:00.000001"),
+        "time.ZonedTimestamp": ("string", "2026-01-02T03:00:00+01:00", "2026-01-02 02:00:00+00"),
+        "data.VariableScaleDecimal": ("struct", {"scale": 1, "value": "DA=="}, "1.2"),
+    }
+    fields = [{"field": n, "name": f"io.debezium.{n}", "type": t[0]} for n, t in given.items()]
+    schema = {"type": "struct", "fields": [{"field": "after", "type": "struct", "fields": fields}]}
+    payload = {"after": {name: each[1] for name, each in given.items()}}
+    send(broker, "changes", [{"schema": schema, "payload": payload}])
+    found = rows(session, "select columns(*)::varchar from (select after.* from changes)")
+    assert found == [{name: each[2] for name, each in given.items()}]

@@ -7,13 +7,17 @@ that fails this check is walked in Python, to widen the types.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
 Type: TypeAlias = "str | list[Type] | dict[str, Type] | None"
 """A DuckDB type name, a list of one element type, a struct, or None while only null was seen."""
+FieldPath: TypeAlias = tuple[str, ...]
+"""The names that lead to a field. The elements of a list have the list's path."""
+Declared: TypeAlias = Mapping[FieldPath, str]
+"""The DuckDB types that a record's own schema gives to fields, where JSON has no such type."""
 
 MAX_COLUMNS: Final = 1000
 _MAX_NESTED_FIELDS: Final = 100
@@ -35,7 +39,29 @@ class Schema:
         self.fields: dict[str, Type] = {}
         self.truncated = False
         """Whether there are more fields than `MAX_COLUMNS`."""
+        self.declared: dict[FieldPath, str] = {}
+        """The declared types that hold for every value so far."""
+        self._undeclared: set[FieldPath] = set()
         self._decode = self._decoder()
+
+    def declare(self, declared: Declared, values: Sequence[Any]) -> None:
+        """Note the types that `values` come with. Call it before `misfits` sees them.
+
+        A field keeps a declared type only while every value that has the field declares the same.
+        """
+        for path, kind in declared.items():
+            if path not in self.declared and path not in self._undeclared:
+                if _at(self.fields, path) is None:
+                    self.declared[path] = kind
+                else:
+                    self._undeclared.add(path)
+        if others := [path for path, kind in self.declared.items() if declared.get(path) != kind]:
+            seen = Schema()
+            seen.misfits(values)
+            for path in others:
+                if _at(seen.fields, path) is not None:
+                    del self.declared[path]
+                    self._undeclared.add(path)
 
     def misfits(self, values: Sequence[Any]) -> list[int]:
         """Widen the types to hold `values`. Returns the indexes of those that are no JSON object."""
@@ -76,6 +102,12 @@ class Schema:
 
     def _decoder(self) -> Any:
         return msgspec.json.Decoder(_check(self.fields)).decode
+
+
+def _at(known: Type, path: FieldPath) -> Type:
+    while isinstance(known, list):
+        known = known[0]
+    return _at(known.get(path[0]), path[1:]) if path and isinstance(known, dict) else known
 
 
 def _widen(known: Type, value: object, depth: int) -> Type:
@@ -126,11 +158,13 @@ def _optional(known: Type) -> Any:
     return Any if known == "JSON" else _check(known) | None
 
 
-def structure(known: Type) -> Any:
-    """`known` as DuckDB's `json_transform` takes it."""
+def structure(known: Type, path: FieldPath, declared: Declared) -> Any:
+    """The type of the field at `path`, as DuckDB's `json_transform` takes it."""
     if isinstance(known, dict):
         names = {name.lower() for name in known if name and "\0" not in name}
         if not names or len(names) < len(known):  # a struct's names ignore case
             return "JSON"
-        return {name: structure(each) for name, each in known.items()}
-    return [structure(known[0])] if isinstance(known, list) else known or "VARCHAR"
+        return {name: structure(each, (*path, name), declared) for name, each in known.items()}
+    if isinstance(known, list):
+        return [structure(known[0], path, declared)]
+    return declared.get(path, known or "VARCHAR")

@@ -17,7 +17,8 @@ from barnabas.client.consumer.records import Batch
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Context
 from barnabas.serialization.registry.any_format import AnyFormat
-from barnabas.sql.inference import Schema
+from barnabas.sql.envelope import may_have_envelopes, unwrap, unwrap_key
+from barnabas.sql.inference import Declared, Schema
 
 _FILE_BYTES: Final = 16 << 20
 _MAX_CHUNKS: Final = 64
@@ -65,8 +66,9 @@ class Spool:
         count = len(batch)
         values, texts = self._values(batch)
         offsets, timestamps, _, _ = batch.buffers()
+        keys = batch.keys
         columns = [
-            _strings(batch.keys),
+            _strings(list(map(unwrap_key, keys)) if may_have_envelopes(keys) else keys),
             pa.Array.from_buffers(pa.int64(), count, [None, pa.py_buffer(timestamps)]),
             pa.repeat(pa.scalar(batch.partition, pa.int32()), count),
             pa.Array.from_buffers(pa.int64(), count, [None, pa.py_buffer(offsets)]),
@@ -108,31 +110,42 @@ class Spool:
 
     def _values(self, batch: Batch) -> tuple[list[bytes | None], list[bytes | None]]:
         """The values as JSON objects, and those that do not parse (empty if all do)."""
-        values = batch.values
-        misfits = [at for at in self.schema.misfits(values) if values[at] is not None]
-        if not misfits:
-            return values, []
-        values = list(values)
+        if not self.schema.declared and not may_have_envelopes(batch.values):
+            misfits = self.schema.misfits(batch.values)
+            todo = [at for at in misfits if batch.values[at] is not None]
+        else:
+            todo = [at for at, value in enumerate(batch.values) if value is not None]
+        if not todo:
+            return batch.values, []
+        values = list(batch.values)
         texts: list[bytes | None] = [None] * len(values)
-        for at in misfits:
+        by_schema: dict[int, tuple[Declared, list[int]]] = {}
+        for at in todo:
             try:
-                values[at] = self._as_object(values[at] or b"", batch.headers[at])
+                values[at], declared = self._as_object(values[at] or b"", batch.headers[at])
             except (ValueError, RecursionError) as error:
                 values[at], texts[at] = None, values[at]
                 self.reason = str(error)
-        converted = [at for at in misfits if texts[at] is None]
-        for index in self.schema.misfits([values[at] for at in converted]):
-            at = converted[index]
-            values[at], texts[at] = None, batch.values[at]
+                continue
+            if values[at] is not None:
+                by_schema.setdefault(id(declared), (declared, []))[1].append(at)
+        for declared, indexes in by_schema.values():
+            converted = [values[at] for at in indexes]
+            self.schema.declare(declared, converted)
+            for index in self.schema.misfits(converted):
+                at = indexes[index]
+                values[at], texts[at] = None, batch.values[at]
         return values, texts
 
-    def _as_object(self, value: bytes, headers: Headers) -> bytes:
+    def _as_object(self, value: bytes, headers: Headers) -> tuple[bytes | None, Declared]:
         if value[:1] in (b"\0", b"\1") or "__value_schema_id" in dict(headers):
             if self.registry is None:
                 raise ValueError("binary data; if it has a schema, give the schema registry's URL")
             value = self.registry.json(value, Context(self.topic, "value", headers))
-        value = value.removeprefix(codecs.BOM_UTF8)
-        return value if isinstance(msgspec.json.decode(value), dict) else b'{"value":%b}' % value
+        payload, declared = unwrap(value.removeprefix(codecs.BOM_UTF8))
+        if payload is None or isinstance(msgspec.json.decode(payload), dict):
+            return payload, declared
+        return b'{"value":%b}' % payload, declared
 
 
 def _unparsed(table: Any) -> int:

@@ -93,7 +93,7 @@ def view(spool: Spool, rows: str, sql: str, *, keep_unparsed: bool) -> str:
             column = f"{name}_{copy}"
         taken.add(column.lower())
         group = f"{'used' if name.lower() in text else 'unused'}{copy}"
-        groups.setdefault(group, {})[name] = structure(known)
+        groups.setdefault(group, {})[name] = structure(known, (name,), spool.schema.declared)
         columns.append(f"struct_extract({group}, {literal(name)}) as {identifier(column)}")
     columns += [f"{expression} as {name}" for name, expression in _METADATA.items()]
     if keep_unparsed or "_value" in text:

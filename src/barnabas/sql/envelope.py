@@ -1,0 +1,180 @@
+"""Unwraps the `{"schema": …, "payload": …}` that Connect's JsonConverter writes by default.
+
+The payload holds decimals as base64 and times as integers. They become numbers and ISO 8601 text,
+and the schema gives their columns a SQL type.
+"""
+
+from __future__ import annotations
+
+import base64
+import operator
+from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from barnabas.sql.inference import Declared, FieldPath
+
+_Convert = Callable[[Any], Any]
+_EPOCH: Final = datetime(1970, 1, 1)
+_CONNECT: Final = "org.apache.kafka.connect.data."
+_DEBEZIUM: Final = "io.debezium.time."
+_TIMES: Final = {  # the SQL type, and the nanoseconds in a unit
+    f"{_CONNECT}Date": ("DATE", 86_400 * 10**9),
+    f"{_CONNECT}Time": ("TIME", 10**6),
+    f"{_CONNECT}Timestamp": ("TIMESTAMPTZ", 10**6),
+    f"{_DEBEZIUM}Date": ("DATE", 86_400 * 10**9),
+    f"{_DEBEZIUM}Time": ("TIME", 10**6),
+    f"{_DEBEZIUM}MicroTime": ("TIME", 10**3),
+    f"{_DEBEZIUM}NanoTime": ("TIME", 1),
+    f"{_DEBEZIUM}Timestamp": ("TIMESTAMP", 10**6),
+    f"{_DEBEZIUM}MicroTimestamp": ("TIMESTAMP", 10**3),
+    f"{_DEBEZIUM}NanoTimestamp": ("TIMESTAMP", 1),
+}
+_TYPES: Final = frozenset(
+    {"boolean", "int8", "int16", "int32", "int64", "float", "double", "string", "bytes"}
+    | {"array", "map", "struct"}
+)
+_NOTHING_DECLARED: Final[Declared] = {}
+_MAX_PRECISION: Final = 38
+_EXACT_IN_DOUBLE: Final = 15
+_ENCODE: Final = msgspec.json.Encoder(decimal_format="number").encode
+_DECODE: Final = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+class _Envelope(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    schema: msgspec.Raw
+    payload: msgspec.Raw
+
+
+class _Schema(msgspec.Struct):
+    type: str
+    name: str | None = None
+    field: str = ""
+    parameters: dict[str, str] | None = None
+    fields: list[_Schema] = []
+    items: _Schema | None = None
+    values: _Schema | None = None
+
+
+class _Plan(NamedTuple):
+    convert: _Convert | None
+    declared: Declared
+
+
+_DECODE_ENVELOPE: Final = msgspec.json.Decoder(_Envelope).decode
+
+
+def may_have_envelopes(values: Sequence[bytes | None]) -> bool:
+    """A fast test for a whole batch."""
+    joined = b"".join(filter(None, values))
+    return b"payload" in joined and b'"schema"' in joined
+
+
+def unwrap(value: bytes) -> tuple[bytes | None, Declared]:
+    """The payload as JSON (None for null), and the types that its schema declares.
+
+    Values with the same schema share one mapping of types. Anything but an envelope comes back as
+    it is. Raises `ValueError` if the payload does not match its schema.
+    """
+    try:
+        envelope = _DECODE_ENVELOPE(value)
+        convert, declared = _plan(bytes(envelope.schema))
+    except (ValueError, RecursionError):
+        return value, _NOTHING_DECLARED
+    payload = bytes(envelope.payload)
+    if payload == b"null":
+        return None, declared
+    try:
+        return (payload if convert is None else _ENCODE(convert(_DECODE(payload)))), declared
+    except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
+        raise ValueError("the payload does not match its Connect schema") from None
+
+
+def unwrap_key(key: bytes | None) -> bytes | None:
+    """A key's payload: the text of a string, else JSON."""
+    try:
+        payload = key and unwrap(key)[0]
+        if payload is not key and payload is not None and payload.startswith(b'"'):
+            return msgspec.json.decode(payload, type=str).encode()
+    except ValueError:
+        return key
+    return payload
+
+
+@lru_cache(maxsize=64)
+def _plan(text: bytes) -> _Plan:
+    """Raises `ValueError` unless `text` is a Connect schema or null."""
+    schema = msgspec.json.decode(text, type=_Schema | None)
+    declared: dict[FieldPath, str] = {}
+    if schema is None:
+        return _Plan(None, declared)
+    path = () if schema.type in ("struct", "map") else ("value",)
+    return _Plan(_converter(schema, path, declared), declared)
+
+
+def _converter(schema: _Schema, path: FieldPath, declared: dict[FieldPath, str]) -> _Convert | None:
+    """None if the values need no conversion. Adds the SQL types to `declared`."""
+    convert = _converter_without_null(schema, path, declared)
+    return convert and (lambda value: None if value is None else convert(value))
+
+
+def _converter_without_null(
+    schema: _Schema, path: FieldPath, declared: dict[FieldPath, str]
+) -> _Convert | None:
+    if schema.type not in _TYPES:
+        raise ValueError(schema.type)
+    if schema.name in _TIMES:
+        kind, unit = _TIMES[schema.name]
+        declared[path] = kind
+        return lambda value: _time(value, kind, unit)
+    if schema.name == f"{_DEBEZIUM}ZonedTimestamp":
+        declared[path] = "TIMESTAMPTZ"
+    if schema.name == f"{_CONNECT}Decimal":
+        scale = int((schema.parameters or {}).get("scale", ""))
+        if 0 <= scale <= _MAX_PRECISION:
+            declared[path] = f"DECIMAL({_MAX_PRECISION},{scale})"
+        return lambda value: _decimal(value, scale)
+    if schema.name == "io.debezium.data.VariableScaleDecimal":
+        return lambda value: _decimal(value["value"], value["scale"])
+    if schema.items and (item := _converter(schema.items, path, declared)):
+        return lambda value: [item(each) for each in value]
+    if schema.values and (entry := _converter(schema.values, path, {})):
+        return lambda value: (
+            {key: entry(each) for key, each in value.items()}
+            if isinstance(value, dict)
+            else [[key, entry(each)] for key, each in value]
+        )
+    fields = {
+        each.field: convert
+        for each in schema.fields
+        if (convert := _converter(each, (*path, each.field), declared))
+    }
+    if not fields:
+        return None
+    return lambda value: value | {name: to(value.get(name)) for name, to in fields.items()}
+
+
+def _time(value: int, kind: str, unit_ns: int) -> str:
+    try:
+        moment = _EPOCH + timedelta(microseconds=operator.index(value) * unit_ns // 1000)
+    except OverflowError:  # how Debezium writes PostgreSQL's infinities
+        return "infinity" if value > 0 else "-infinity"
+    if kind == "DATE":
+        return moment.date().isoformat()
+    if kind == "TIME":
+        return "24:00:00" if moment == _EPOCH + timedelta(days=1) else moment.time().isoformat()
+    return moment.isoformat() + ("Z" if kind == "TIMESTAMPTZ" else "")
+
+
+def _decimal(value: str | int | Decimal, scale: int) -> Decimal | str:
+    """Text where a number would lose digits: DuckDB reads JSON's fractions as doubles."""
+    if isinstance(value, str):
+        unscaled = int.from_bytes(base64.b64decode(value, validate=True), signed=True)
+        number = Decimal(f"{unscaled}e{-scale:d}")
+    else:
+        number = Decimal(value)
+    return number if len(number.as_tuple().digits) <= _EXACT_IN_DOUBLE else str(number)
