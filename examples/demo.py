@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import csv
-import io
-import lzma
 import os
 import socket
 import subprocess
@@ -17,7 +14,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -25,11 +22,9 @@ from rich.console import Console
 from rich.progress import MofNCompleteColumn, Progress
 
 from barnabas.admin import NewTopic
-from barnabas.serialization.text import TextError, decode_text
 from barnabas.sync import Admin, Consumer, Producer
 
 REPOSITORY = Path(__file__).resolve().parent.parent
-T = TypeVar("T")
 PARTITIONS = 4
 STALL_SECONDS = 120
 """A wait fails when nothing has moved for this long."""
@@ -53,33 +48,6 @@ def positive(text: str) -> int:
     if int(text) < 1:
         raise ValueError(text)
     return int(text)
-
-
-def read_text(path: Path) -> str:
-    """A text file in any usual encoding; `.xz` is unpacked."""
-    try:
-        data = path.read_bytes()
-        return decode_text(
-            lzma.decompress(data) if path.suffix == ".xz" else data, fallback="cp1252"
-        )
-    except (OSError, lzma.LZMAError, TextError) as error:
-        raise Failure(f"cannot read {path}: {error}") from None
-
-
-def read_csv(path: Path, convert: Callable[[dict[str, str]], T]) -> list[T]:
-    """The rows of a CSV file with a header, converted."""
-    text = read_text(path).lstrip()
-    delimiter = max(",;\t", key=text.partition("\n")[0].count)
-    rows = csv.DictReader(io.StringIO(text, newline=""), delimiter=delimiter, restval="")
-    try:
-        found = [convert(row) for row in rows if any(row.values())]
-    except KeyError as error:
-        raise Failure(f"{path} has no column {error}") from None
-    except (ValueError, ArithmeticError, csv.Error) as error:
-        raise Failure(f"{path}, line {rows.line_num}: {error}") from None
-    if not found:
-        raise Failure(f"{path} has no rows")
-    return found
 
 
 def free_port() -> int:
@@ -227,8 +195,10 @@ class Demo:
         """Wait for a result to equal what was computed directly from the source."""
 
         def equal() -> int:
+            # A key that must go away counts too: its tombstone may arrive after all other records.
             now = found()
-            return sum(now.get(key) == value for key, value in expected.items())
+            same = sum(now.get(key) == value for key, value in expected.items())
+            return same - len(now.keys() - expected.keys())
 
         try:
             self.wait(what, equal, len(expected))

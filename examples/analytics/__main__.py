@@ -96,4 +96,5 @@ def main() -> None:
         demo.show("Top ten", TOP_TEN, "bar")
 
 
-run(main)
+if __name__ == "__main__":
+    run(main)

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 from barnabas.sql import query
-from examples.demo import Demo, Failure, parser, read_csv, run, running, step
+from examples.demo import Demo, Failure, parser, run, running, step
 from examples.event_sourcing.app import NEW, decide, fold
-from examples.flights.departures import departures, milliseconds
+from examples.flights.departures import departures
+from examples.inputs import Row, read_csv
 
-INPUT_HELP = "a CSV file with CustomerID, StockCode, Quantity, UnitPrice and InvoiceDate"
+COLUMNS = ("CustomerID", "StockCode", "Quantity", "UnitPrice", "InvoiceDate")
+INPUT_HELP = f"a CSV file with the columns {', '.join(COLUMNS)}"
 RIVAL_EVERY = 50
 Line = tuple[str, dict[str, Any]]
 
@@ -20,23 +21,25 @@ Line = tuple[str, dict[str, Any]]
 def order_lines(path: Path | None, limit: int | None) -> list[Line]:
     """Account and line, by time. Without a file, aircraft buy miles; a cancellation is a refund."""
     if path:
-        lines = read_csv(path, _retail_line)[:limit]
+        lines = read_csv(path, COLUMNS, _retail_line)[:limit]
     else:
         lines = [
             (f["aircraft"], {"item": f["dest"], "time": f["time"], "cents": f["miles"] * sign})
             for f in departures(None, limit)
             for sign in [-1 if f["delay"] is None else 1]
         ]
-    lines = [line for line in lines if line[0] not in (None, "", "NA")]
+    lines = [line for line in lines if line[0]]
     if not lines:
         raise Failure("no line of the input names a customer")
     return sorted(lines, key=lambda line: line[1]["time"])
 
 
-def _retail_line(row: dict[str, str]) -> Line:
-    cents = round(int(row["Quantity"]) * Decimal(row["UnitPrice"].replace(",", ".")) * 100)
-    time = milliseconds(row["InvoiceDate"])
-    return row["CustomerID"], {"item": row["StockCode"], "cents": cents, "time": time}
+def _retail_line(row: Row) -> Line:
+    if not row.has("CustomerID"):
+        return "", {}
+    cents = round(row.whole("Quantity") * row.number("UnitPrice") * 100)
+    line = {"item": row.text("StockCode"), "cents": cents, "time": row.time("InvoiceDate")}
+    return row.code("CustomerID"), line
 
 
 def commands(lines: list[Line]) -> tuple[list[Line], int]:
@@ -135,4 +138,5 @@ def main() -> None:
         )
 
 
-run(main)
+if __name__ == "__main__":
+    run(main)

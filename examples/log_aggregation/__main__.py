@@ -7,6 +7,7 @@ import os
 import re
 import socket
 from collections import Counter
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -19,11 +20,11 @@ from examples.demo import (
     free_port,
     is_listening,
     parser,
-    read_text,
     run,
     running,
     step,
 )
+from examples.inputs import read_text
 from examples.log_aggregation.app import ALERT_AT, parse, time_in
 
 INPUT_HELP = "a log file, a folder of *.log files, or JSON lines with time, pod and log"
@@ -34,26 +35,33 @@ Line = tuple[str, str]
 
 def read_lines(path: Path) -> list[Line]:
     """Service and text of each line. The text begins with its time, as in a container's log."""
-    found = []
     text = read_text(path)
+    with suppress(ValueError, RecursionError):
+        if text.lstrip().startswith("["):  # one JSON array instead of JSON lines
+            text = "\n".join(map(json.dumps, json.loads(text)))
+    lines = {number: line for number, line in enumerate(text.split("\n"), 1) if line.strip()}
+    entries = {number: _container_entry(line) for number, line in lines.items()}
+    is_container_log = any(entries.values())
     moment = datetime.fromtimestamp(path.stat().st_mtime, UTC)
-    for line in filter(str.strip, text.splitlines()):
-        service, message = path.name.partition(".")[0], line
-        try:
-            entry = json.loads(line)
-            service, message = entry["pod"].rsplit("-", 2)[0], f"{entry['time']} {entry['log']}"
-        except (ValueError, TypeError, KeyError, AttributeError):
-            pass
+    found = []
+    for number, line in lines.items():
+        if is_container_log and not entries[number]:
+            raise Failure(f"{path}, line {number}: not JSON with pod, log and an ISO 8601 time")
+        service, message = entries[number] or (path.name.partition(".")[0], line)
+        message = " ".join(message.encode(errors="replace").decode().split())[:10_000]
         if not (logged := time_in(message)):
             message = f"{moment.isoformat()} {message}"
         moment = logged or moment
-        found.append(
-            (
-                re.sub(r"[^\w-]", "_", service, flags=re.ASCII)[:48] or "_",
-                " ".join(message.split())[:10_000],
-            )
-        )
+        found.append((re.sub(r"[^\w-]", "_", service, flags=re.ASCII)[:48] or "_", message))
     return found
+
+
+def _container_entry(line: str) -> Line | None:
+    with suppress(ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        entry = json.loads(line)
+        if time_in(entry["time"]):
+            return entry["pod"].rsplit("-", 2)[0], f"{entry['time']} {entry['log']}"
+    return None
 
 
 def sources(given: Path | None, demo: Demo) -> list[Path]:
@@ -145,4 +153,5 @@ def main() -> None:
             demo.show("Search by trace id", search.format(f"trace = '{trace}'"))
 
 
-run(main)
+if __name__ == "__main__":
+    run(main)

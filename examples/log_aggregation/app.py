@@ -17,7 +17,7 @@ ALERT_AT = 5
 GRACE = timedelta(days=36500)
 KEEP = {"retention.ms": "-1"}
 
-TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:?\d\d)?")
+TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?")
 LEVEL = re.compile(r"\b(debug|info|warn|error|fatal)(?:ing)?\b", re.IGNORECASE)
 TRACE = re.compile(r"\b[0-9a-f]{32}\b")
 SECRETS = re.compile(

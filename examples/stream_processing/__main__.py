@@ -7,8 +7,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 from examples.demo import parser, run, running, step
-from examples.flights.departures import INPUT_HELP, departures, milliseconds
+from examples.flights.departures import INPUT_HELP, departures
 from examples.flights.source import table
+from examples.inputs import milliseconds
 from examples.stream_processing.app import HOUR_MS, NIGHT
 
 
@@ -86,4 +87,5 @@ def main() -> None:
         )
 
 
-run(main)
+if __name__ == "__main__":
+    run(main)

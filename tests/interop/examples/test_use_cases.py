@@ -40,4 +40,4 @@ def test_a_file_with_other_columns_is_refused(tmp_path):
     (tmp_path / "orders.csv").write_text("a;b\n1;2\n")
     done = demo("event_sourcing", "--input", tmp_path / "orders.csv")
     assert done.returncode == 1
-    assert done.stderr.endswith("has no column 'Quantity'\n")
+    assert done.stderr.endswith("has no column 'CustomerID'\n")
