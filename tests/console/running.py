@@ -14,7 +14,7 @@ PROGRAM = [sys.executable, "-m", "barnabas"]
 
 class Console:
     def __init__(self, url):
-        self.url = url
+        self.url, self.opener = url, OPENER
 
     def request(self, operation, body=None, headers=None):
         """The status and the JSON of a response."""
@@ -22,7 +22,7 @@ class Console:
         data = json.dumps(body or {}).encode()
         request = urllib.request.Request(f"{self.url}api/{operation}", data, headers)
         try:
-            response = OPENER.open(request, timeout=120)
+            response = self.opener.open(request, timeout=120)
         except urllib.error.HTTPError as error:
             response = error
         with response:

@@ -1,24 +1,31 @@
 """The console's API and guards, against a real node."""
 
 import base64
+import ssl
 import subprocess
+import urllib.request
 from pathlib import Path
 
 import pytest
 
 import barnabas.console
+from barnabas.host.certificates import issue, make_authority
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
 from tests.console.running import OPENER, PROGRAM, Console, console, eventually
 
 
+def fill_numbers(broker):
+    broker.create_topic("numbers", 3)
+    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+        for n in range(300):
+            producer.send("numbers", b'{"n": %d}' % n, partition=n % 5 % 3, timestamp_ms=n + 1)
+
+
 @pytest.fixture(scope="module")
 def broker():
     with Broker({"offsets.topic.num.partitions": 1}) as running:
-        running.create_topic("numbers", 3)
-        with Producer(bootstrap_servers=running.bootstrap_servers) as producer:
-            for n in range(300):
-                producer.send("numbers", b'{"n": %d}' % n, partition=n % 5 % 3, timestamp_ms=n + 1)
+        fill_numbers(running)
         yield running
 
 
@@ -122,6 +129,21 @@ def test_login_read_only_time_limit_and_a_lost_cluster():
         broker.stop()
         error = eventually(lambda: api.request("status", headers=login)[1]["error"])
         assert "cannot be reached" in error
+
+
+def test_the_page_is_served_over_tls(broker, tmp_path):
+    authority = make_authority("test")
+    site = issue(authority, "console", ["localhost"])
+    (tmp_path / "site.pem").write_text(site.key + site.certificate)
+    trust = urllib.request.HTTPSHandler(
+        context=ssl.create_default_context(cadata=authority.certificate)
+    )
+    with console(broker.bootstrap_servers, "--tls", str(tmp_path / "site.pem")) as api:
+        assert api.url.startswith("https://")
+        api.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), trust)
+        status, topics = api.request("topics", headers={"Origin": api.url.rstrip("/")})
+        assert status == 200
+        assert "numbers" in [topic["name"] for topic in topics]
 
 
 def test_other_addresses_need_a_login(broker):

@@ -2,6 +2,10 @@
 
 import base64
 import json
+import os
+import resource
+import subprocess
+import sys
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 
@@ -245,3 +249,43 @@ def test_debeziums_types_are_decoded(broker, session):
     send(broker, "changes", [{"schema": schema, "payload": payload}])
     found = rows(session, "select columns(*)::varchar from (select after.* from changes)")
     assert found == [{name: each[2] for name, each in given.items()}]
+
+
+def sql_process(broker, directory, *arguments):
+    command = [sys.executable, "-m", "barnabas", "sql", "-b", broker.bootstrap_servers, *arguments]
+    environment = os.environ | {"TMPDIR": str(directory)}
+    return subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, text=True)
+
+
+def test_watch_shows_new_records_and_leaves_no_copy(broker, tmp_path):
+    send(broker, "watched", [{"n": 1}])
+    options = "--watch", "--interval", "0.05", "-o", "jsonl"
+    with sql_process(broker, tmp_path, "select sum(n) s from watched", *options) as watching:
+        try:
+            sums = (json.loads(line)["s"] for line in watching.stdout)
+            assert next(sums) == 1
+            send(broker, "watched", [{"n": 2}])
+            assert next(each for each in sums if each != 1) == 3
+            assert list(tmp_path.iterdir())
+        finally:
+            watching.terminate()
+            watching.communicate()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.soak
+def test_a_topic_larger_than_memory_is_grouped(tmp_path):
+    """2 GB that do not compress, in a process that the kernel gives 1 GB."""
+    rounds, per_round, limit = 200, 10_000, 1 << 30
+    notes = [base64.b64encode(os.urandom(750)) for _ in range(per_round)]
+    with Broker({"barnabas.ack.mode": "page-cache"}, directory=tmp_path / "node") as broker:
+        broker.create_topic("large", 4)
+        with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+            for n in range(rounds):
+                values = [b'{"n":%d,"note":"%b%d"}' % (n, note, n) for note in notes]
+                producer.send_many("large", values).result()
+        sql = "select count(*) as notes, sum(n) as n from (select distinct note, n from large)"
+        with sql_process(broker, tmp_path, sql, "-o", "json") as process:
+            resource.prlimit(process.pid, resource.RLIMIT_DATA, (limit, limit))
+            found = json.load(process.stdout)
+    assert found == [{"notes": rounds * per_round, "n": sum(range(rounds)) * per_round}]

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -111,7 +114,7 @@ def command(
         session = Session(settings, schema_registry=schema_registry, memory_limit=memory_limit)
     except (SqlError, ValueError) as error:
         raise Failure(str(error), Exit.USAGE) from None
-    with session:
+    with _sigterm_as_interrupt(), session:
         while True:
             try:
                 with ProgressBars(monotonic_ms) as bars:
@@ -123,6 +126,8 @@ def command(
                 _deliver(result, form, file)
                 for warning in result.warnings:
                     note(f"warning: {warning}")
+                if result.unparsed and not keep_unparsed:
+                    note("--keep-unparsed keeps such records, with their text in _value.")
             except SqlError as error:
                 code = Exit.NOT_FOUND if isinstance(error, UnknownTopic) else Exit.USAGE
                 if not (watch and isinstance(error, NoFields)):
@@ -131,6 +136,19 @@ def command(
             if not watch:
                 return
             threading.Event().wait(interval)
+
+
+@contextmanager
+def _sigterm_as_interrupt() -> Iterator[None]:
+    """Unwind as after Ctrl-C, so that the local copies of the topics are deleted."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
 
 
 def _format(output: str | None, file: Path | None, watch: bool) -> str:
