@@ -188,7 +188,8 @@ class Monitor:
         for name, end in ends.items():
             if (written := end - self.ends.get(name, end)) > 0:
                 rates[name[0]] = rates.get(name[0], 0) + written / (now - self._sampled)
-        self.rates.append((wall_ms(), rates))
+        if self._sampled:  # the first sample has nothing to compare with
+            self.rates.append((wall_ms(), rates))
         self.ends = {name: at for name, at in self.ends.items() if name[0] in self.topics} | ends
         self._sampled = now
         await self._groups()

@@ -147,6 +147,7 @@ def test_a_topic_from_creation_to_deletion(page):
     page.picture("record")
     page.open("topics/notes/configuration")
     page.shows("7200000", "tbody tr:first-child")
+    page.picture("configuration")
     page.click("Delete")
     page.fill(topic="notes")
     page.click("Delete for good")
@@ -163,6 +164,9 @@ def test_search_and_live_tail(page):
     first = eventually(lambda: page.text("tbody tr:first-child"))
     eventually(lambda: page.text("tbody tr:first-child") != first)
     page.picture("records")
+    page.open("topics/orders/partitions")
+    eventually(lambda: len(page.all("main tbody tr")) == 9)
+    page.picture("partitions")
 
 
 def test_a_reset_has_a_preview(page, served):
@@ -177,6 +181,10 @@ def test_a_reset_has_a_preview(page, served):
     assert len(served("group", name="billing")["offsets"]) == 1
     page.click("Commit these offsets")
     page.shows("payments", "main tbody")
+    page.picture("group")
+    page.open("groups")
+    page.shows("billing", "main tbody")
+    page.picture("groups")
 
 
 def test_dead_letters_go_back(page, cluster):
@@ -186,6 +194,8 @@ def test_dead_letters_go_back(page, cluster):
         producer.send("out.dlq", b"try again", headers=reason)
     page.open("dead-letters/out.dlq")
     page.shows(MARKUP, "tbody")
+    assert page.text("tbody td:nth-child(2)") == "out"
+    page.picture("dead-letters")
     page.click("Re-drive")
     page.shows("No dead letters are waiting.")
     page.open("topics/out?search=again")
@@ -283,4 +293,5 @@ def test_an_unreachable_cluster_is_said(driver):
         assert "Create topic" not in page.text()
         gone.stop(1)
         page.shows("The cluster cannot be reached", "#banner")
+        page.picture("unreachable")
         driver.get("about:blank")

@@ -3,12 +3,13 @@
 import { h } from "./dom.js";
 
 const FULL = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
+const SMALL = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"\s*:?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],"]+/g;
 
-export const number = (value) => (value == null ? "–" : FULL.format(value));
+export const number = (value) => (value == null ? "–" : (Math.abs(value) < 1 ? SMALL : FULL).format(value));
 export const compact = (value) => COMPACT.format(value);
-export const rate = (value) => `${compact(value ?? 0)}/s`;
+export const rate = (value) => `${compact(Math.round(10 * (value ?? 0)) / 10)}/s`;
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 export const time = (ms) => (ms < 0 ? "–" : new Date(ms).toLocaleString("sv-SE"));
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;

@@ -14,7 +14,7 @@ export function deadLettersPage({ name }) {
   };
   const columns = [
     ["Time", (letter) => time(letter.timestamp)],
-    ["From", ({ reason }) => (reason.topic == null ? "Unknown" : `${reason.topic}-${reason.partition} at ${reason.offset}`)],
+    ["From", ({ reason }) => origin(reason)],
     ["Error", ({ reason }) => [reason.exception, reason.message].filter(Boolean).join(": ")],
     ["Value", (letter) => preview(letter.value), "wide"],
     ["", (letter) => letter.reason.topic != null && button("Re-drive", "small.write", () => redrive([[letter.partition, letter.offset]])), "number"],
@@ -25,6 +25,11 @@ export function deadLettersPage({ name }) {
   }, 0);
   const all = () => dialog(`Re-drive ${name}`, h("span", "Each waiting record goes back to the topic it came from, up to 10,000 at a time."), "Send them back", () => redrive(null));
   return [heading(name, button("Refresh", "", body.reload), button("Re-drive all", "primary.write", all)), body];
+}
+
+function origin({ topic, partition, offset }) {
+  if (topic == null) return "Unknown";
+  return partition == null || offset == null ? topic : `${topic}-${partition} at ${offset}`;
 }
 
 function listPage() {

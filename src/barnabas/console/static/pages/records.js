@@ -17,7 +17,7 @@ const COLUMNS = [
 export function recordsTab(topic, query) {
   const input = (name, label, attributes) => h("input", { name, value: query.get(name), placeholder: label, "aria-label": label, ...attributes });
   const search = input("search", "Search keys, values and headers", { class: "grow", type: "search" });
-  const from = input("from", "From: beginning, 42, -1h, 2026-01-31T12:00Z", { size: 38 });
+  const from = input("from", "From: beginning, 42, -1h, 2026-01-31T12:00Z", { size: 42 });
   const partition = input("partition", "Partition", { size: 7, pattern: "\\d*" });
   const tail = h("input", { type: "checkbox", name: "live", checked: query.has("live"), onchange: () => form.requestSubmit() });
   const results = h("div");

@@ -77,5 +77,7 @@ function graph(nodes, rates) {
     );
   };
   const edges = nodes.map((node) => node.parents.map((parent) => edge(parent, node.name)));
-  return svg("svg", { class: "graph", width, height: rows.length * (BOX_HEIGHT + GAP) - GAP + 2 }, edges, nodes.map(box));
+  const height = rows.length * (BOX_HEIGHT + GAP) - GAP + 2;
+  // Two columns shrink to fit their card. More would become unreadable, so they scroll.
+  return svg("svg", { class: Math.max(...rows) > 2 ? "graph" : "graph fitted", width, height, viewBox: `0 0 ${width} ${height}` }, edges, nodes.map(box));
 }
