@@ -1,4 +1,4 @@
-"""The console's start, and its pages on a large cluster: `python benchmarks/console.py [PARTITIONS]`."""
+"""The console's start, and its pages on a large cluster: `python -m benchmarks.console [PARTITIONS]`."""
 
 import json
 import os
@@ -28,8 +28,8 @@ def cpu_seconds(pid):
 
 def main(partitions):
     with Broker() as broker:
-        for number in range(partitions // PER_TOPIC):
-            broker.create_topic(f"topic-{number}", PER_TOPIC)
+        for number, first in enumerate(range(0, partitions, PER_TOPIC)):
+            broker.create_topic(f"topic-{number}", min(PER_TOPIC, partitions - first))
         command = ["-m", "barnabas", "console", "--port", "0", "-b", broker.bootstrap_servers]
         began = time.monotonic()
         with subprocess.Popen([sys.executable, *command], stdout=subprocess.PIPE, text=True) as run:

@@ -1,4 +1,4 @@
-"""Time and memory of a group-by over 150-byte JSON records: `python benchmarks/sql.py [RECORDS]`."""
+"""Time and memory of a group-by over 150-byte JSON records: `python -m benchmarks.sql [RECORDS]`."""
 
 import json
 import os
@@ -28,8 +28,8 @@ def order(number):
 
 
 def main(records):
-    values = [order(number) for number in range(ROUND)]
-    rounds = records // ROUND
+    values = [order(number) for number in range(min(records, ROUND))]
+    rounds = records // len(values)
     with (
         tempfile.TemporaryDirectory() as data,
         Broker({"barnabas.ack.mode": "page-cache"}, directory=data) as broker,
@@ -44,10 +44,10 @@ def main(records):
             output = process.stdout.read()
             _, _, usage = os.wait4(process.pid, 0)
         seconds = time.monotonic() - began
-    expected = rounds * sum(number % 1000 for number in range(ROUND))
+    expected = rounds * sum(number % 1000 for number in range(len(values)))
     assert sum(row["total"] for row in json.loads(output)) == expected
     print(
-        f"{rounds * ROUND} records: {seconds:.1f} s, {usage.ru_utime + usage.ru_stime:.1f} CPU-s, "
+        f"{rounds * len(values)} records: {seconds:.1f} s, {usage.ru_utime + usage.ru_stime:.1f} CPU-s, "
         f"{usage.ru_maxrss / 1024:.0f} MB, load {os.getloadavg()[0]:.0f}"
     )
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import argparse
 import os
+import random
+import re
 import socket
 import subprocess
 import sys
@@ -26,6 +28,7 @@ from barnabas.sync import Admin, Consumer, Producer
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 PARTITIONS = 4
+PORTS = (10_300, 11_200)
 STALL_SECONDS = 120
 """A wait fails when nothing has moved for this long."""
 
@@ -51,9 +54,11 @@ def positive(text: str) -> int:
 
 
 def free_port() -> int:
-    """A port on loopback that nothing listens on."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """An unused port, below the range from which the system gives ports to other sockets."""
+    while True:
+        port = random.randrange(*PORTS)
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
 
 
 def is_listening(port: int) -> bool:
@@ -129,21 +134,42 @@ class Reader:
 class Demo:
     """A node and its console in a temporary folder."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, instances: int, connect: bool) -> None:
+        """The console is set up to show that many Streams `instances`, and a Connect worker."""
         self._stack = stack
         self._processes: list[Process] = []
         self._results: list[tuple[str, Callable[[], Mapping[Any, Any]], Mapping[Any, Any]]] = []
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="demo-")))
-        port = free_port()
-        self.address = f"localhost:{port}"
-        self.node = self.start("node", "barnabas", "start", "--port", port, "--data", "data")
-        self.wait("starting a node", lambda: is_listening(port))
+        self.node = self.start("node", "barnabas", "start", "--port", 0, "--data", "data")
+        self.address = self._announced(self.node, "listens on")
         self.producer = stack.enter_context(Producer(bootstrap_servers=self.address))
-        port = free_port()
-        self.console = f"http://localhost:{port}"
-        self.start("console", "barnabas", "console", "-b", self.address, "--port", port)
-        self.wait("starting the console", lambda: is_listening(port))
+        ports: set[int] = set()
+        while len(ports) < instances + 2:
+            ports.add(free_port())
+        self.connect_port, self.syslog_port, *self.streams_ports = ports
+        services = [f"--streams=127.0.0.1:{port}" for port in self.streams_ports]
+        services += [f"--connect=127.0.0.1:{self.connect_port}"] if connect else []
+        options = "-b", self.address, "--port", 0, *services
+        console = self.start("console", "barnabas", "console", *options)
+        self.console = self._announced(console, "Console:").rstrip("/")
         print(f"Node: {self.address}   Console: {self.console}", flush=True)
+
+    def _announced(self, process: Process, words: str) -> str:
+        """The address that a server prints after `words`, once it has chosen its port."""
+
+        def found() -> list[str]:
+            return re.findall(rf"{words} (\S+)\n", process.log.read_text())
+
+        self.wait(f"starting the {process.name}", lambda: len(found()))
+        return found()[0]
+
+    def start_streams(self, module: str) -> list[Process]:
+        """Run the instances of a Streams application."""
+        print(f"The topology and its rates: {self.console}/#/streams", flush=True)
+        return [
+            self.start(f"streams-{number}", module, self.address, port)
+            for number, port in enumerate(self.streams_ports, 1)
+        ]
 
     def start(self, name: str, *arguments: object) -> Process:
         """Run a Python module until the demo ends."""
@@ -252,10 +278,10 @@ def step(text: str) -> None:
 
 
 @contextmanager
-def running(*, stay: bool) -> Iterator[Demo]:
+def running(*, stay: bool, instances: int = 1, connect: bool = False) -> Iterator[Demo]:
     """A demo that is checked and cleaned up at the end of the block."""
     with ExitStack() as stack:
-        demo = Demo(stack)
+        demo = Demo(stack, instances, connect)
         yield demo
         step("Checking the results")
         demo.verify()

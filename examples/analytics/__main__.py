@@ -48,11 +48,15 @@ def figures(flights: list[Any]) -> dict[str, Any]:
     return rows
 
 
-def report(what: str, delays: list[float]) -> None:
-    """Print the median and the 99th percentile."""
+def report(what: str, flights: list[Any], delays: list[float]) -> None:
+    """Print the median, the 99th percentile, and the rate that the replay really reached."""
     if len(delays) > 1:
         cuts = quantiles(delays, n=100, method="inclusive")
-        print(f"    event to console, {what}: p50 {cuts[49]:,.0f} ms, p99 {cuts[98]:,.0f} ms")
+        seconds = max((flights[-1]["time"] - flights[0]["time"]) / 1000, 1 / TICKS_PER_SECOND)
+        print(
+            f"    event to console, {what}: p50 {cuts[49]:,.0f} ms, p99 {cuts[98]:,.0f} ms "
+            f"at {len(flights) / seconds:,.0f} events a second"
+        )
 
 
 def main() -> None:
@@ -65,7 +69,7 @@ def main() -> None:
     with running(stay=given.stay) as demo, ThreadPoolExecutor() as threads:
         demo.create("departures")
         demo.create("figures", configs={"cleanup.policy": "compact"})
-        application = demo.start("streams", "examples.analytics.app", demo.address)
+        (application,) = demo.start_streams("examples.analytics.app")
         stop, delays = Event(), [0.0]
         replay(demo, flights[:1], given.rate, stop)
         results = demo.reader("figures")
@@ -90,8 +94,8 @@ def main() -> None:
         finally:
             stop.set()
             sending.result()
-        report("before the kill", delays[1:calm])
-        report("after it", delays[calm:])
+        report("before the kill", flights[1:calm], delays[1:calm])
+        report("after it", flights[calm:], delays[calm:])
         demo.expect("windowed figures", lambda: results.poll().latest, figures(flights))
         demo.show("Top ten", TOP_TEN, "bar")
 

@@ -95,7 +95,7 @@ def main() -> None:
     with running(stay=options.stay) as demo:
         demo.create("commands", "events", "refusals")
         demo.create("snapshots", configs={"cleanup.policy": "compact"})
-        handler = demo.start("handler", "examples.event_sourcing.app", demo.address)
+        (handler,) = demo.start_streams("examples.event_sourcing.app")
         events, refusals = demo.reader("events"), demo.reader("refusals")
 
         def handled() -> int:

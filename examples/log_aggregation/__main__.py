@@ -17,7 +17,6 @@ import pyarrow.parquet as pq
 from examples.demo import (
     Demo,
     Failure,
-    free_port,
     is_listening,
     parser,
     run,
@@ -108,25 +107,27 @@ def archived(folder: Path) -> Counter[str]:
 def main() -> None:
     """Run the demo."""
     options = parser(__doc__, INPUT_HELP).parse_args()
-    with running(stay=options.stay) as demo:
+    with running(stay=options.stay, connect=True) as demo:
         lines = [line for path in sources(options.input, demo) for line in read_lines(path)]
         if not (lines := lines[: options.limit]):
             raise Failure(f"{options.input} has no log lines")
         by_size = {"retention.bytes": str(1 << 30), "segment.bytes": str(1 << 26)}
         demo.create("log-lines", "syslog", "logs", configs=by_size)
         demo.create("error-counts", "alerts", configs={"cleanup.policy": "compact"})
-        services, port = demo.folder / "services", free_port()
+        services, port = demo.folder / "services", demo.syslog_port
         services.mkdir()
         connectors = Path(__file__).with_name("connectors.yaml").read_text()
         (demo.folder / "connectors.yaml").write_text(connectors.replace("5514", str(port)))
         worker = demo.start(
-            *("connect", "barnabas", "connect", "run", "connectors.yaml", "--no-rest"),
+            *("connect", "barnabas", "connect", "run", "connectors.yaml"),
+            *("--set", f"listeners=http://127.0.0.1:{demo.connect_port}"),
             *("-b", demo.address, "--set", "exactly.once.source.support=enabled"),
             *("--set", "offset.storage.topic=connect-offsets"),
             *("--set", "offset.flush.interval.ms=500"),
             *("--set", "consumer.session.timeout.ms=6000"),
         )
-        demo.start("streams", "examples.log_aggregation.app", demo.address)
+        print(f"The connectors: {demo.console}/#/connectors")
+        demo.start_streams("examples.log_aggregation.app")
         logs, counts, alerts = map(demo.reader, ("logs", "error-counts", "alerts"))
 
         step(f"Collecting {len(lines):,} lines of {len({name for name, _ in lines})} services")

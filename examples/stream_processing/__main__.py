@@ -59,13 +59,12 @@ def main() -> None:
         )
         for row in table("weather")
     }
-    with running(stay=options.stay) as demo:
+    with running(stay=options.stay, instances=2) as demo:
         demo.create("flights", "daily-delays", "aircraft-days")
         demo.create("airlines", "weather", configs={"cleanup.policy": "compact"})
         demo.send("airlines", list(airlines.items()))
         demo.send("weather", list(weather.items()))
-        module = "examples.stream_processing.app"
-        instances = [demo.start(f"instance-{n}", module, demo.address) for n in (1, 2)]
+        instances = demo.start_streams("examples.stream_processing.app")
         days, sessions = demo.reader("daily-delays"), demo.reader("aircraft-days")
 
         step(f"Processing {len(flights):,} flights on two instances")

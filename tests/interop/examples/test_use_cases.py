@@ -22,7 +22,7 @@ def demo(name, *arguments):
     [
         ("log_aggregation", "trainticket-logs.jsonl.xz", "Search by trace id"),
         ("event_sourcing", "online-retail.csv.xz", "2 counts of refusals"),
-        pytest.param("stream_processing", None, "aircraft days", marks=pytest.mark.soak),
+        ("stream_processing", None, "aircraft days"),
         ("analytics", None, "event to console, before the kill"),
     ],
 )
@@ -34,6 +34,23 @@ def test_a_use_case_survives_a_kill(name, file, says):
     assert "All results hold" in done.stdout
     if given or not file:
         assert says in done.stdout
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("name", "file"),
+    [
+        ("log_aggregation", "trainticket-logs.jsonl.xz"),
+        ("log_aggregation", "boutique-logs.jsonl.xz"),
+        ("event_sourcing", "online-retail.csv.xz"),
+    ],
+)
+def test_a_whole_file_of_real_data(name, file):
+    if not (DATA / file).exists():
+        pytest.skip(f"{DATA / file} is absent; BARNABAS_EXAMPLE_DATA names its folder")
+    done = demo(name, "--input", DATA / file)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "All results hold" in done.stdout
 
 
 def test_a_file_with_other_columns_is_refused(tmp_path):
