@@ -85,12 +85,12 @@ def send_syslog(port: int, lines: list[Line]) -> None:
             connection.sendall(f"<14>1 - demo {service} - - - {text}\n".encode())
 
 
-def error_counts(lines: list[Line]) -> dict[str, Any]:
+def error_counts(lines: list[Line], entries: list[dict[str, Any]]) -> dict[str, Any]:
     """What the application must count, by a plain loop."""
     errors = Counter(
         (service, f"{time_in(text):%Y-%m-%d %H:%M}")
-        for service, text in lines
-        if parse(service, text)[1]["level"] in ("ERROR", "FATAL")
+        for (service, text), entry in zip(lines, entries, strict=True)
+        if entry["level"] in ("ERROR", "FATAL")
     )
     return {
         f"{service} {minute}": {"service": service, "minute": minute, "errors": count}
@@ -140,8 +140,9 @@ def main() -> None:
         demo.wait("the syslog port", lambda: is_listening(port))
         send_syslog(port, lines[last:])
 
-        masked = Counter(parse(service, text)[1]["message"] for service, text in lines)
-        errors = error_counts(lines)
+        entries = [parse(service, text)[1] for service, text in lines]
+        masked = Counter(entry["message"] for entry in entries)
+        errors = error_counts(lines, entries)
         alarming = {key: row for key, row in errors.items() if row["errors"] >= ALERT_AT}
         demo.expect("messages", lambda: Counter(e["message"] for e in logs.poll().records), masked)
         demo.expect("error counts", lambda: counts.poll().latest, errors)

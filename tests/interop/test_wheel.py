@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -59,3 +60,19 @@ def test_start_produce_consume(program: Path, tmp_path: Path) -> None:
             barnabas("produce", "greetings", "--compression", codec, stdin=codec.encode())
         read = barnabas("consume", "greetings", "--from", "beginning", "--max", "5")
         assert sorted(read.split()) == [b"gzip", b"lz4", b"none", b"snappy", b"zstd"]
+
+
+def test_all_brings_every_extra_that_needs_no_compiler() -> None:
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+
+    def packages(extra: str) -> set[str]:
+        found = set()
+        for each in extras[extra]:
+            if each.startswith("barnabas["):
+                found.update(*map(packages, each.removeprefix("barnabas[")[:-1].split(",")))
+            else:
+                found.add(each)
+        return found
+
+    assert [name for name in extras if not packages(name) <= packages("all")] == ["kerberos"]

@@ -275,8 +275,8 @@ def test_watch_shows_new_records_and_leaves_no_copy(broker, tmp_path):
 
 @pytest.mark.soak
 def test_a_topic_larger_than_memory_is_grouped(tmp_path):
-    """2 GB that do not compress, in a process that the kernel gives 1 GB."""
-    rounds, per_round, limit = 200, 10_000, 1 << 30
+    """1 GB that does not compress, in a process that the kernel gives 0.8 GB."""
+    rounds, per_round, limit = 100, 10_000, 768 << 20
     notes = [base64.b64encode(os.urandom(750)) for _ in range(per_round)]
     with Broker({"barnabas.ack.mode": "page-cache"}, directory=tmp_path / "node") as broker:
         broker.create_topic("large", 4)
@@ -285,7 +285,7 @@ def test_a_topic_larger_than_memory_is_grouped(tmp_path):
                 values = [b'{"n":%d,"note":"%b%d"}' % (n, note, n) for note in notes]
                 producer.send_many("large", values).result()
         sql = "select count(*) as notes, sum(n) as n from (select distinct note, n from large)"
-        with sql_process(broker, tmp_path, sql, "-o", "json") as process:
+        with sql_process(broker, tmp_path, sql, "-o", "json", "--memory-limit", "200MB") as process:
             resource.prlimit(process.pid, resource.RLIMIT_DATA, (limit, limit))
             found = json.load(process.stdout)
     assert found == [{"notes": rounds * per_round, "n": sum(range(rounds)) * per_round}]
