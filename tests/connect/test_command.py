@@ -11,8 +11,9 @@ import pytest
 from barnabas.cli.connect_files import connectors_in
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.main import run
-from tests.connect.test_delivery import create_topic
-from tests.connect.workers import eventually, unique
+from barnabas.sync import Admin, Producer
+from tests.connect.test_delivery import TOLERANT, create_topic, produce
+from tests.connect.workers import collected, eventually, unique
 
 PAGE = (Path(__file__).parents[2] / "docs" / "connect.md").read_text()
 
@@ -37,7 +38,6 @@ def test_the_first_example_copies_a_file_with_a_plugin_from_a_folder(address, tm
     (tmp_path / "worker.properties").write_text(
         f"bootstrap.servers={address}\nplugin.path=plugins\n"
     )
-    create_topic(address, "lines")
     (tmp_path / "in.txt").write_text("first\nsecond\n")
     done = barnabas(
         tmp_path, "run", "worker.properties", "copy.yaml", "--until-idle=3", "--no-rest"
@@ -134,3 +134,76 @@ def test_the_commands_manage_a_connector(standalone, tmp_path, capsys):
         assert "(required)" in ask("plugins", "Counter")
         ask("delete", name)
         assert "No status found" in ask("status", name, code=Exit.NOT_FOUND)
+
+
+def test_a_sink_with_a_mistyped_topic_says_so_and_creates_none(address, tmp_path):
+    name = unique("orders")
+    create_topic(address, name)
+    (tmp_path / "out.properties").write_text(
+        f"connector.class=FileStreamSink\ntopics={name}x\nfile=out\n"
+    )
+    done = barnabas(tmp_path, "run", "out.properties", "-b", address, "--no-rest", "--until-idle=0")
+    assert done.returncode == Exit.NOT_FOUND, done.stderr
+    assert done.stderr.endswith(f"The topic '{name}x' does not exist. Did you mean '{name}'?\n")
+    with Admin(bootstrap_servers=address) as admin:
+        assert f"{name}x" not in admin.list_topics()
+
+
+def test_a_sinks_status_names_a_missing_topic_until_it_exists(standalone, address):
+    name = unique("late")
+    with standalone() as worker:
+        worker.create(name, {"connector.class": "Collector", "topics": name})
+        (task,) = worker.wait_for(name, "RUNNING")
+        assert task["trace"].startswith(f"The topic '{name}' does not exist.")
+        produce(address, name, [b"one"])
+        assert collected(name, 1) == ["one"]
+        eventually(lambda: "trace" not in worker.tasks(name)[0])
+
+
+def test_dlq_finds_connects_dead_letters_and_tells_their_times_apart(standalone, address, capsys):
+    def dlq(*arguments):
+        assert run(["dlq", *arguments, "-b", address]) == 0
+        return capsys.readouterr().out
+
+    def times(topic):
+        lines = dict(line.split(None, 1) for line in dlq("show", topic, "0:0").splitlines()[:3])
+        return lines["written"], lines["failed"]
+
+    name, rejects, javas = unique("old"), unique("rejects"), unique("javas")
+    create_topic(address, name, retention_ms="-1")
+    create_topic(address, javas, retention_ms="-1")
+    with Producer(bootstrap_servers=address) as producer:
+        producer.send(name, b"odd", timestamp_ms=10**12)
+        headers = [("__connect.errors.exception.class.name", b"DataException")]
+        producer.send(javas, b"odd", timestamp_ms=10**12, headers=headers)
+    with standalone() as worker:
+        config = {"connector.class": "Collector", "topics": name, **TOLERANT}
+        worker.create(name, config | {"errors.deadletterqueue.topic.name": rejects})
+        eventually(lambda: worker.offsets(name))
+    listed = {each["topic"]: each["records"] for each in json.loads(dlq("list", "-o", "json"))}
+    assert [listed.get(each) for each in (name, rejects, javas)] == [None, 1, 1]
+    written, failed = times(rejects)
+    assert (written, failed > "2025") == ("2001-09-09T01:46:40.000+00:00", True)
+    assert times(javas) == (written, "-")
+
+
+def test_an_error_that_asks_a_question_gets_no_full_stop(tmp_path, capsys):
+    (tmp_path / "app.py").write_text(
+        "from barnabas.streams import StreamsBuilder\n"
+        "builder = StreamsBuilder()\nbuilder.stream('a').to('b')\n"
+    )
+    assert (
+        run(
+            [
+                "streams",
+                "run",
+                f"{tmp_path}/app.py",
+                "-X",
+                "application.id=a",
+                "-X",
+                "comit.interval.ms=1",
+            ]
+        )
+        == Exit.USAGE
+    )
+    assert capsys.readouterr().err.endswith("did you mean 'commit.interval.ms'?\n")

@@ -7,6 +7,7 @@ import logging
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,10 +18,12 @@ from barnabas.cli.output import counted, note
 from barnabas.connect.errors import ConfigError, ConnectError
 from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime import connector_config
-from barnabas.connect.runtime.config_store import CONNECTOR, STARTED
+from barnabas.connect.runtime.calls import in_thread
+from barnabas.connect.runtime.config_store import CONNECTOR, STARTED, Work
 from barnabas.connect.runtime.launch import NO_REST, running, until_failure
 from barnabas.connect.runtime.operations import Operations
 from barnabas.connect.runtime.task import FAILED, RUNNING, Counters
+from barnabas.connect.runtime.topics import missing_text, visible_topics
 from barnabas.connect.runtime.worker import Worker
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.host import run
@@ -147,6 +150,9 @@ async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], option
             ]
             alive = [each for each in leaves if each.state != FAILED]
             count = sum(each.records + each.bad for each in totals.values())
+            awaited = _awaited_topics(
+                {key: totals[key] for key in tasks}
+            )  # before `waiting`: a task changes that first
             waiting = all(each.runner and each.runner.counters.waiting for each in alive)
             if count != seen or not waiting:
                 active_ms, seen = monotonic_ms(), count
@@ -154,8 +160,30 @@ async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], option
             idle = limit is not None and monotonic_ms() - active_ms >= max(limit * 1000, 1)
             if len(alive) < len(leaves) and (idle or not (alive or worker.config["listeners"])):
                 raise Failure("A connector has failed; the reason is above.")
-            if idle:
+            if idle and not awaited:
                 return
+            if idle:
+                await _check_topics(worker, awaited)
+
+
+def _awaited_topics(tasks: Mapping[Work, Counters]) -> dict[str, frozenset[str]]:
+    """By sink, the topics that were missing at its start and that none of its tasks reads yet."""
+    found: dict[str, frozenset[str]] = {}
+    for (name, _), counters in tasks.items():
+        found[name] = found.get(name, counters.awaited) & counters.awaited
+    return {name: topics for name, topics in found.items() if topics}
+
+
+async def _check_topics(worker: Worker, awaited: Mapping[str, frozenset[str]]) -> None:
+    """Raises `Failure` unless they exist by now; then their sinks are about to read them."""
+    for name, topics in sorted(awaited.items()):
+        stored = worker.state.get(name)
+        if stored is None or stored.config is None:
+            continue
+        spec = await in_thread(partial(worker.load, stored.config))
+        existing = await visible_topics(spec.client_settings("consumer"))
+        if missing := topics - set(existing):
+            raise Failure(f"{name}: {missing_text(missing, existing)}", Exit.NOT_FOUND)
 
 
 @contextmanager

@@ -56,6 +56,11 @@ def test_what_dead_letter_topics_are_called(name: str) -> None:
     assert not NAMES.fullmatch(name + ".more")
 
 
+def test_a_name_may_also_begin_with_dlq() -> None:
+    names = ["dlq", "dlq-orders", "dead-letters.orders", "dlqs", "deadline"]
+    assert [name for name in names if NAMES.fullmatch(name)] == names[:3]
+
+
 def test_what_was_sent_back_is_told_with_its_gaps() -> None:
     sent = Sent({}, {0: 10})
     for offset in (10, 11, 14):

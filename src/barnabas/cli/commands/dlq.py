@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import click
 
-from barnabas.cli.dead_letters import letter_json, parse_filter
+from barnabas.cli.dead_letters import dead_letter_topics, letter_json, parse_filter
 from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.formats import as_text
@@ -20,7 +20,7 @@ from barnabas.cli.progress import ProgressBars
 from barnabas.cli.redrive import by_command, by_hand
 from barnabas.cli.session import with_cluster
 from barnabas.client.cluster import Cluster
-from barnabas.client.processing.dead_letter_topic import NAMES, Letter, Shelf
+from barnabas.client.processing.dead_letter_topic import Letter, Shelf
 from barnabas.client.processing.redrive import Outcome, Plan, redrive
 
 T = TypeVar("T")
@@ -85,8 +85,11 @@ def list_(
     bootstrap: str,
     output: str,
 ) -> None:
-    """List the dead letters of TOPIC; without it, the topics that are called like one (orders.dlq,
-    orders-dead-letters, ...)."""
+    """List the dead letters of TOPIC; without it, the dead letter topics.
+
+    Those are the topics with a name such as orders.dlq, dlq-orders or orders-dead-letters, and
+    those whose first record has the error headers of a dead letter.
+    """
     if topic is None:
         _list_topics(bootstrap, output)
         return
@@ -125,14 +128,11 @@ def list_(
 
 def _list_topics(bootstrap: str, output: str) -> None:
     async def body(cluster: Cluster) -> list[tuple[str, int]]:
-        answer = await cluster.refresh(None)
-        names = sorted(each.name for each in answer.topics if each.name is not None)
         found = []
-        for name in names:
-            if NAMES.fullmatch(name):
-                shelf = await Shelf(cluster, name).open()
-                shelf.close()
-                found.append((name, shelf.count))
+        for name in await dead_letter_topics(cluster):
+            shelf = await Shelf(cluster, name).open()
+            shelf.close()
+            found.append((name, shelf.count))
         return found
 
     found = with_cluster(bootstrap, body)
@@ -194,10 +194,12 @@ def show(topic: str, place: str, bootstrap: str, output: str) -> None:
 
 def _show(letter: Letter) -> None:
     reason, record = letter.reason, letter.record
+    # Without a timestamp header the letter has the original record's time, as Java writes it.
+    copied = reason.timestamp is None
     told = {
         "from": _origin(letter),
-        "written": None if reason.timestamp is None else _moment(reason.timestamp),
-        "buried": _moment(record.timestamp),
+        "written": _moment(record.timestamp if reason.timestamp is None else reason.timestamp),
+        "failed": None if copied else _moment(record.timestamp),
         "group": reason.group,
         "attempts": reason.attempts,
         "redrives": reason.redrives,
@@ -308,6 +310,8 @@ def _origin(letter: Letter) -> str:
     reason = letter.reason
     if reason.topic is None:
         return "-"
+    if reason.offset is None:  # a source connector's record never was in the topic
+        return reason.topic
     return f"{reason.topic}-{reason.partition} at {reason.offset}"
 
 

@@ -22,7 +22,7 @@ from barnabas.client.processing.dead_letters import Reason, read_reason
 from barnabas.records.record import Record
 from barnabas.wire.errors import ErrorCode, KafkaError
 
-NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)")
+NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)|(dlq|dead[._-]?letters?)([._-].*)?")
 """What dead letter topics are called."""
 GROUP = "barnabas-dlq."
 _OUTSIDE = ("", -1)

@@ -17,7 +17,7 @@ from barnabas.connect.records import Record
 from barnabas.connect.runtime.connector_config import DEAD_LETTER_TOPIC, ConnectorSpec
 from barnabas.connect.runtime.pipeline import Failure
 from barnabas.connect.runtime.topics import create_topic
-from barnabas.host.clock import monotonic_ms
+from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.sync import Producer
 from barnabas.wire.errors import KafkaError
 
@@ -111,10 +111,16 @@ class BadRecords:
             _log.warning("%s: bad record %d %s: %s", self._spec.name, count, fate, text)
 
     def _write(self, topic: str, record: Record, failure: Failure) -> None:
+        """The record's time moves to a header: retention would soon delete an old dead letter."""
         headers = [(name, _as_bytes(value)) for name, value in record.headers]
+        written = (
+            wall_ms() if record.timestamp is None or record.timestamp < 0 else record.timestamp
+        )
+        timestamp = written
         if self._config["errors.deadletterqueue.context.headers.enable"]:
             headers = [each for each in headers if not each[0].startswith(PREFIX)]
-            headers += self._context_headers(record, failure)
+            headers += self._context_headers(record, failure, written)
+            timestamp = wall_ms()
         try:
             producer = self._producer or self._open(topic)
             self._letters.append(
@@ -122,7 +128,7 @@ class BadRecords:
                     topic,
                     _as_bytes(record.value),
                     key=_as_bytes(record.key),
-                    timestamp_ms=record.timestamp if (record.timestamp or -1) >= 0 else None,
+                    timestamp_ms=timestamp,
                     headers=headers,
                 )
             )
@@ -130,12 +136,15 @@ class BadRecords:
             self._lost = error
         self._collect(wait=len(self._letters) > 1000)
 
-    def _context_headers(self, record: Record, failure: Failure) -> list[tuple[str, bytes]]:
+    def _context_headers(
+        self, record: Record, failure: Failure, written: int
+    ) -> list[tuple[str, bytes]]:
         topic, partition = record.origin or (record.topic, record.partition)
         facts = {
             "topic": topic,
             "partition": partition,
             "offset": record.offset,
+            "timestamp": written,
             "connector.name": self._spec.name,
             "task.id": self._context.task_id,
             "stage": failure.stage,

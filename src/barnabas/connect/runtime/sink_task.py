@@ -23,6 +23,7 @@ from barnabas.connect.runtime.calls import Caller
 from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.pipeline import Failure, Pipeline, record_at
 from barnabas.connect.runtime.task import PAUSED, RUNNING, TaskRunner
+from barnabas.connect.runtime.topics import missing_text
 from barnabas.host.clock import monotonic_ms
 from barnabas.sync import Consumer
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -30,6 +31,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 POLL_MS: Final = 100
 TICK_MS: Final = 1000
 _CONSUMER: Final = {
+    "allow.auto.create.topics": "false",
     "auto.offset.reset": "earliest",
     "isolation.level": "read_committed",
     "metadata.max.age.ms": "30000",
@@ -91,6 +93,9 @@ class SinkTask:
         """Where this run began to read each partition."""
         self._committed_ms = self._ticked_ms = monotonic_ms()
         self._joined = self._abandoned = False
+        self._missing: frozenset[str] = frozenset()
+        """The topics of the config that do not exist."""
+        self._existing: list[str] = []
 
     def run(self) -> None:
         """See `Task`."""
@@ -101,7 +106,7 @@ class SinkTask:
             stack.callback(self._stop_sink)
             self._call(self._sink.start, until=self._runner.stopping)
             self._connect()
-            self._runner.set_state(RUNNING)
+            self._find_missing_topics()
             self._loop()
             self._commit(self._context.assignment)
 
@@ -122,6 +127,29 @@ class SinkTask:
         self._limit = int(settings["max.poll.records"]) if "max.poll.records" in settings else None
         self._consumer = Consumer(settings, listener=self._rebalances)
         self._consumer.subscribe(config["topics"] or config["topics.regex"])
+
+    def _find_missing_topics(self) -> None:
+        """A sink waits for topics that do not exist, and its status and the log name them."""
+        config, runner = self._spec.config, self._runner
+        self._existing = runner.services.list_topics(self._spec)
+        self._missing = runner.counters.awaited = frozenset(config["topics"]) - set(self._existing)
+        self._set_running()
+        pattern = config["topics.regex"]
+        if self._missing:
+            text = missing_text(self._missing, self._existing)
+            _log.warning("%s: %s The sink waits for it.", self._spec.name, text)
+        elif pattern is not None and not any(map(pattern.fullmatch, self._existing)):
+            _log.warning("%s: no topic matches topics.regex yet.", self._spec.name)
+
+    def _check_missing_topics(self) -> None:
+        for topic in self._missing:
+            with suppress(KafkaError):
+                self._consumer.partitions_for(topic)
+                self._missing -= {topic}
+                self._set_running()
+
+    def _set_running(self) -> None:
+        self._runner.set_state(RUNNING, missing_text(self._missing, self._existing) or None)
 
     def _disconnect(self) -> None:
         self._rebalances.closed = True
@@ -145,7 +173,10 @@ class SinkTask:
             if paused != runner.paused:
                 paused = runner.paused
                 self._commit(self._context.assignment)
-                runner.set_state(PAUSED if paused else RUNNING)
+                if paused:
+                    runner.set_state(PAUSED)
+                else:
+                    self._set_running()
                 self._pause(paused, self._context.assignment)
             fetched = self._consumer.get_batch(self._limit, timeout_ms=POLL_MS)
             moved = self._rebalance(paused)
@@ -162,6 +193,7 @@ class SinkTask:
                 self._ticked_ms = now
                 self._call(self._sink.tick)
                 self._show_progress()
+                self._check_missing_topics()
             self._seek()
             interval = self._spec.worker["offset.flush.interval.ms"]
             if self._context.commit_requested or now - self._committed_ms >= interval:
@@ -200,7 +232,9 @@ class SinkTask:
         return moved
 
     def _open(self, partitions: list[TopicPartition], paused: bool) -> None:
-        self._joined = True
+        self._joined, counters = True, self._runner.counters
+        counters.waiting = False
+        counters.awaited -= {topic for topic, _ in partitions}
         self._context.assignment.update(partitions)
         if paused:
             self._pause(True, partitions)

@@ -33,6 +33,7 @@ from barnabas.connect.runtime.task import (
     Task,
     TaskRunner,
 )
+from barnabas.connect.runtime.topics import visible_topics
 from barnabas.host.clock import monotonic_ms
 
 if TYPE_CHECKING:
@@ -275,6 +276,9 @@ class _Services:
         if worker.config["topic.tracking.enable"] and not recently:
             self._announced[topic] = monotonic_ms()
             self._soon(worker.statuses.put_topic, self._work, topic)
+
+    def list_topics(self, spec: ConnectorSpec) -> list[str]:
+        return self._call(visible_topics(spec.client_settings("consumer")))
 
     def read_offsets(self, spec: ConnectorSpec) -> SourceOffsets:
         return self._call(self._worker.offsets.read(*_store_of(spec)))

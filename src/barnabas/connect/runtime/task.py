@@ -35,6 +35,9 @@ class Services(Protocol):
     def topic_used(self, topic: str) -> None:
         """The task reads or writes this topic."""
 
+    def list_topics(self, spec: ConnectorSpec) -> list[str]:
+        """The topics that a sink's consumer may see."""
+
     def read_offsets(self, spec: ConnectorSpec) -> SourceOffsets:
         """The connector's newest source offsets."""
 
@@ -75,6 +78,8 @@ class Counters:
     waiting: bool = False
     """It has started, and had nothing to do when it last looked."""
     context: Context | None = None
+    awaited: frozenset[str] = frozenset()
+    """A sink's topics that did not exist at its start, and of which it has no partition yet."""
 
     def count_bad(self) -> int:
         """One more bad record."""

@@ -1,13 +1,14 @@
-"""Creates the topics that the worker and its connectors need."""
+"""Finds and creates the topics that the worker and its connectors need."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
+from barnabas.client.admin.settings import ADMIN
 from barnabas.client.admin.topics import NewTopic
-from barnabas.connect.config import Config
+from barnabas.connect.config import Config, suggestion
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.patterns import compile_pattern
 from barnabas.connect.runtime.calls import Caller
@@ -18,6 +19,23 @@ _TOLERATED = (
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 )
+
+
+async def visible_topics(settings: Mapping[str, str]) -> list[str]:
+    """The topics that a client with these settings, of any role, may describe."""
+    shared = ("bootstrap.", "security.", "ssl.", "sasl.")
+    async with Admin(
+        {k: v for k, v in settings.items() if k in ADMIN or k.startswith(shared)}
+    ) as admin:
+        return list(await admin.list_topics(list_internal=True))
+
+
+def missing_text(missing: Iterable[str], existing: Sequence[str]) -> str:
+    """Says that these topics do not exist, with the nearest names."""
+    return " ".join(
+        f"The topic {name!r} does not exist.{suggestion(name, existing)}"
+        for name in sorted(missing)
+    )
 
 
 async def ensure_topic(
