@@ -11,6 +11,8 @@ import pytest
 from barnabas.cli.connect_files import connectors_in
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.main import run
+from barnabas.connect import ConfigError
+from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from tests.connect.test_delivery import TOLERANT, create_topic, produce
 from tests.connect.workers import collected, eventually, unique
@@ -98,11 +100,33 @@ def test_every_form_of_file_gives_the_same_text(tmp_path, name, text, encoding):
     }
 
 
-@pytest.mark.parametrize(("name", "text"), [("a.json", "{"), ("a.yaml", "a=b"), ("a.yaml", "a: [")])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("a.json", "{"), ("a.yaml", "a=b"), ("a.yaml", "a: ["), ("a.properties", "\n")],
+)
 def test_a_broken_file_is_refused(tmp_path, name, text):
     (tmp_path / name).write_text(text)
     with pytest.raises(Failure, match=name):
         connectors_in(str(tmp_path / name))
+
+
+def test_quotes_in_a_properties_file_get_a_warning(tmp_path, caplog):
+    (tmp_path / "c.properties").write_text('connector.class=FileStreamSink\nfile="out.txt"\n')
+    connectors_in(str(tmp_path / "c.properties"))
+    assert "the quotes are part of the value of 'file'" in caplog.text
+
+
+@pytest.mark.parametrize("name", ["FOLDERSOURCE", "FolderSource.", "\uff26olderSource"])
+def test_a_class_in_another_spelling_gets_the_nearest_name(name):
+    with pytest.raises(ConfigError, match="Did you mean 'FolderSource'"):
+        SourceHarness(name, {})
+
+
+def test_a_name_may_have_joiners_but_no_control_characters():
+    config = {"folder": "in", "topic": "t"}
+    SourceHarness("FolderSource", config | {"name": "\u0646\u0627\u0645\u200c\u0647\u0627"})
+    with pytest.raises(ConfigError, match="no control"):
+        SourceHarness("FolderSource", config | {"name": "a\x1b[0m"})
 
 
 def test_the_commands_manage_a_connector(standalone, tmp_path, capsys):

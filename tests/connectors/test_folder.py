@@ -59,6 +59,7 @@ def test_csv_as_people_save_it(tmp_path, data):
         ("a.csv", "1,2\n3,4\n", "csv.columns"),
         ("a.csv", 'a,b\n1,"open\n', "quote is not closed"),
         ("a.csv", "a,a\n1,2\n", "twice"),
+        ("a.csv", "Who,,What\nid,city,price\n007,Oslo,1.5\n", "csv.skip.rows=1, else 0"),
         ("a.csv", b"PK\x03\x04xxxx", "Excel"),
         ("a.csv.gz", gzip.compress(TABLE.encode())[:-12], "incomplete"),
         ("a.json", '[{"a": 1}]', "one object per line"),
@@ -199,3 +200,8 @@ def test_warns_of_a_total_row_and_of_a_file_without_rows(tmp_path, caplog):
     assert len(read(tmp_path, "a.csv", "id,n\na,1\nTotal,1\n")[0]) == 2
     assert "a.csv: line 3 looks like a total" in caplog.text
     assert "empty.csv has no rows" in caplog.text
+
+
+def test_an_unnamed_column_is_not_taken_for_a_header_in_two_rows(tmp_path):
+    rows = [{"column_1": "0", "city": "Oslo"}, {"column_1": "1", "city": "Rome"}]
+    assert read(tmp_path, "a.csv", ",city\n0,Oslo\n1,Rome\n") == (rows, [])

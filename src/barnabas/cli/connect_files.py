@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.properties_file import read_text
+from barnabas.cli.properties_file import read_text, warn_of_quotes
 from barnabas.config import properties
 from barnabas.config.values import ConfigError
 from barnabas.connect.config import as_text
@@ -27,6 +27,8 @@ class ConnectorFile(NamedTuple):
 def read_documents(path: str) -> list[dict[str, Any]]:
     """The configs in a file. JSON and YAML may hold a list of them. Raises `Failure`."""
     text, suffix = read_text(path, fallback="latin-1"), Path(path).suffix.lower()
+    if not text.strip():
+        raise Failure(f"{path} is empty.", Exit.USAGE)
     try:
         if suffix in (".yaml", ".yml"):
             found = _yaml(text)
@@ -34,6 +36,7 @@ def read_documents(path: str) -> list[dict[str, Any]]:
             found = [json.loads(text, parse_float=str, parse_int=str)]
         else:
             found = [properties.load(text)]
+            warn_of_quotes(path, found[0])
     except (ValueError, ConfigError, RecursionError) as error:
         raise Failure(f"{path} can't be read: {error}", Exit.USAGE) from None
     documents = [each for one in found for each in (one if isinstance(one, list) else [one])]
@@ -77,10 +80,10 @@ def is_connector(document: dict[str, Any]) -> bool:
     return "name" in keys or any(key.endswith("connector.class") for key in keys)
 
 
-def connectors_in(path: str) -> list[ConnectorFile]:
+def connectors_in(path: str, documents: list[dict[str, Any]] | None = None) -> list[ConnectorFile]:
     """A flat config, or the body of `POST /connectors`. The default name is the file's."""
     found = []
-    for document in read_documents(path):
+    for document in documents or read_documents(path):
         wrapped = isinstance(document.get("config"), dict) and "connector.class" not in document
         config = flatten(document["config"] if wrapped else document)
         name = str(document.get("name") or config.get("name") or Path(path).stem).strip()

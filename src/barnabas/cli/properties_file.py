@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Mapping
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.serialization.text import TextError, decode_text
@@ -38,8 +39,13 @@ def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]
         found = load(read_text(path, code, "latin-1"))
     except ConfigError as error:
         raise Failure(f"{path}: {error}", code) from None
+    warn_of_quotes(path, found)
+    return found
+
+
+def warn_of_quotes(path: str, found: Mapping[str, str]) -> None:
+    """A .properties file has no quoting, so a value in quotes is most likely a mistake."""
     for name, value in found.items():
         if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):
             log = logging.getLogger("barnabas.cli")
             log.warning("%s: the quotes are part of the value of %r; remove them", path, name)
-    return found

@@ -8,6 +8,7 @@ from dataclasses import KW_ONLY, dataclass
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from typing import Any, Final, Literal, TypeAlias
+from unicodedata import normalize
 
 from barnabas.connect.errors import Problem, raise_problems
 from barnabas.connect.patterns import compile_pattern
@@ -206,8 +207,9 @@ def _within(a: str, b: str, edits: int) -> bool:
 
 def suggestion(name: str, known: Iterable[str]) -> str:
     """ " Did you mean 'x'?", or nothing if no name is close."""
-    close = get_close_matches(name[:200], list(known), 1)
-    return f" Did you mean {close[0]!r}?" if close else ""
+    folded = {each.casefold(): each for each in known}
+    close = get_close_matches(normalize("NFKC", name[:200]).casefold(), folded, 1)
+    return f" Did you mean {folded[close[0]]!r}?" if close else ""
 
 
 def as_text(value: object) -> str:

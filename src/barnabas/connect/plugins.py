@@ -68,9 +68,9 @@ class Plugins:
             raise UnknownPlugin(f"{name!r} is ambiguous: use {' or '.join(p.name for p in found)}")
         what = "connector" if kinds == CONNECTORS else kinds[0] if kinds else "plugin"
         short = [other for each in candidates for other in each.names if "." not in other]
+        hint = suggestion(name.rstrip(".").rpartition(".")[2], short)
         raise UnknownPlugin(
-            f"no {what} named {name!r} is installed.{suggestion(name.rpartition('.')[2], short)} "
-            "`barnabas connect plugins` lists them."
+            f"no {what} named {name!r} is installed.{hint} `barnabas connect plugins` lists them."
         )
 
 

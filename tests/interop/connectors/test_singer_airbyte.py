@@ -2,6 +2,7 @@
 
 import csv
 import json
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,13 @@ from tests.connectors.test_programs import run_once
 from tests.interop.connectors.installed import command
 
 pytestmark = pytest.mark.soak
+
+
+def bookmarked(tap):
+    """Commit, and return the names of the files in the stored state."""
+    ((_, offset),) = tap.commit()
+    partitions = json.loads(offset["state"])["bookmarks"]["users"]["partitions"]
+    return sorted(Path(each["context"]["_sdc_filename"]).name for each in partitions)
 
 
 def test_from_tap_jsonl_to_target_csv(tmp_path):
@@ -24,10 +32,13 @@ def test_from_tap_jsonl_to_target_csv(tmp_path):
     ) as tap:
         records = run_once(tap)
         assert [(r.topic, r.key) for r in records] == [("users", {"id": 1}), ("users", {"id": 2})]
-        tap.commit()
+        assert bookmarked(tap) == ["a.jsonl"]
+        # tap-jsonl 0.3.1 reads old files again whatever its state says, but keeps their bookmarks.
+        (tmp_path / "a.jsonl").unlink()
         (tmp_path / "b.jsonl").write_text('{"id": 3, "code": "new"}\n')
         tap.restart()
         assert [record.value["id"] for record in run_once(tap)] == [3]
+        assert bookmarked(tap) == ["a.jsonl", "b.jsonl"]
     own = {"output_path": str(tmp_path / "out")}
     with SinkHarness(
         "SingerSink", {"command": "csv", "command.config": json.dumps(own)}, worker=worker

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable
-from functools import wraps
+from functools import cache, wraps
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -64,13 +64,13 @@ def _worker_options(command: Command) -> Command:
 
 
 def _worker_settings(
-    files: list[str], bootstrap: str, overrides: tuple[str, ...]
+    documents: list[dict[str, Any]], bootstrap: str, overrides: tuple[str, ...]
 ) -> dict[str, str]:
-    from barnabas.cli.connect_files import flatten, read_documents
+    from barnabas.cli.connect_files import flatten
 
     settings = {"bootstrap.servers": bootstrap}
-    for path in files:
-        settings |= flatten(read_documents(path)[0])
+    for document in documents:
+        settings |= flatten(document)
     settings |= given_settings().file | given_settings().flags
     source = click.get_current_context().get_parameter_source("bootstrap")
     if source is click.core.ParameterSource.COMMANDLINE:
@@ -105,10 +105,12 @@ def run(files: tuple[str, ...], config: str | None, **options: Any) -> None:
     from barnabas.cli.connect_worker import Options, serve
 
     paths, own = list(files), [config] if config else []
-    if not own and len(paths) > 1 and not is_connector(read_documents(paths[0])[0]):
+    read = cache(read_documents)  # once each: a pipe can't be read twice
+    if not own and len(paths) > 1 and not is_connector(read(paths[0])[0]):
         own = [paths.pop(0)]
-    settings = _worker_settings(own, options["bootstrap"], options["overrides"])
-    connectors = [each for path in paths for each in connectors_in(path)]
+    documents = [read(path)[0] for path in own]
+    settings = _worker_settings(documents, options["bootstrap"], options["overrides"])
+    connectors = [each for path in paths for each in connectors_in(path, read(path))]
     logging = options["log_format"], options["log_level"]
     how = Options(False, *logging, not options["no_rest"], options["until_idle"])
     serve(settings, own, connectors, how)
@@ -128,10 +130,12 @@ def start(config: str | None, **options: Any) -> None:
     Without a file the group is connect-cluster, and its topics are connect-configs, connect-offsets
     and connect-status.
     """
+    from barnabas.cli.connect_files import read_documents
     from barnabas.cli.connect_worker import Options, serve
 
     own = [config] if config else []
-    settings = _worker_settings(own, options["bootstrap"], options["overrides"])
+    documents = [read_documents(path)[0] for path in own]
+    settings = _worker_settings(documents, options["bootstrap"], options["overrides"])
     if config is None and "group.id" not in settings:
         topics = {"config": "configs", "offset": "offsets", "status": "status"}
         defaults = {f"{store}.storage.topic": f"connect-{name}" for store, name in topics.items()}

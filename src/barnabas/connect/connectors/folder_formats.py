@@ -154,6 +154,11 @@ class _CsvFile:
                 skipped += column_names(first) == self._names
         else:
             skipped += 1
+            if self._config["csv.skip.rows"] is None and _groups_columns(first, rows[skipped:]):
+                raise TextError(
+                    f"line {first.line} leaves columns unnamed, and line {rows[skipped].line} looks "
+                    f"like the header; if it is, set csv.skip.rows={skipped}, else {skipped - 1}"
+                )
             if data := next(filter(_LOOKS_LIKE_DATA.fullmatch, self._names), None):
                 raise TextError(
                     f"line {first.line}: {data!r} looks like data, not like a column's name; "
@@ -192,6 +197,20 @@ class _CsvFile:
             for cell in row.cells
         )
         return BadRow(separator.join(cells).encode(), reason)
+
+
+def _groups_columns(first: Row, rest: Sequence[Row]) -> bool:
+    """Whether `first` looks like the upper row of a header in two rows.
+
+    It has gaps, the next row has only text, and the row after that has a number or a date.
+    """
+    if len(rest) < 2:
+        return False
+    upper, lower, data = ([cell.strip() for cell in row.cells] for row in (first, *rest[:2]))
+    is_data = _LOOKS_LIKE_DATA.fullmatch
+    return (
+        not all(upper) and all(lower) and not any(map(is_data, lower)) and any(map(is_data, data))
+    )
 
 
 def find_column(name: str, names: Sequence[str], setting: str) -> str:

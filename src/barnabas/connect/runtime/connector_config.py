@@ -32,8 +32,9 @@ _TUNING: Final = (
 
 
 def _check_name(name: str) -> None:
-    if not name.isprintable() or len(name) > 200:
-        raise ValueError("must have at most 200 characters, and no control characters")
+    joinerless = re.sub("[\u200c\u200d]", "", name)  # Persian words and emoji have joiners
+    if not joinerless.isprintable() or len(name) > 200:
+        raise ValueError("must have at most 200 characters, and no control or invisible ones")
 
 
 def _check_topics(names: Sequence[str] | str) -> None:
