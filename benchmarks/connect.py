@@ -11,7 +11,7 @@ import argparse
 import os
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from barnabas.admin import NewTopic, OffsetSpec
@@ -33,6 +33,11 @@ def cpu_seconds(worker: WorkerProcess) -> float:
 def resident_mb(worker: WorkerProcess) -> float:
     pages = int(Path(f"/proc/{worker.process.pid}/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+
+def rate(count: int, spent: Sequence[float]) -> float:
+    """Of the best round. A very short one may have taken less than a clock tick."""
+    return count / max(min(spent), 1 / os.sysconf("SC_CLK_TCK"))
 
 
 def wait(condition: Callable[[], object], pause: float = 0.25) -> None:
@@ -76,42 +81,51 @@ def measure(kind: str, address: str, lines: Path, count: int, rounds: int) -> di
         for index, (title, converter) in enumerate(CONVERTERS.items()):
             runs = [copy(worker, f"{kind}-{index}-{n}", converter, lines) for n in range(rounds)]
             for side, spent in zip(("source", "sink"), zip(*runs, strict=True), strict=True):
-                found[f"file {side}, {title}, lines per CPU-s"] = count / min(spent)
+                found[f"file {side}, {title}, lines per CPU-s"] = rate(count, spent)
         found["memory after the runs, MB"] = resident_mb(worker)
     return found
 
 
-def capture(kind: str, address: str, folder: Path, count: int) -> dict[str, float]:
-    """A snapshot of `count` rows, then as many inserts from the log, as JSON without envelope."""
+def capture_once(worker: WorkerProcess, server: Postgres, admin: Admin, count: int) -> list[float]:
+    """CPU-seconds for a snapshot of `count` rows, and for as many inserts from the log."""
     fill = "INSERT INTO t SELECT k, k, md5(k::text), 1.5, now() FROM generate_series({}, {}) k"
-    jars, found = REPOSITORY / ".cache" / "connect" / "libs", {}
+    name, spent = server.database(), []
+    url, partition = server.url(name), (f"{name}.public.t", 0)
+    columns = "id int PRIMARY KEY, n bigint, note text, price numeric(9,2), at timestamptz"
+    sql(url, f"CREATE TABLE t ({columns})", fill.format(1, count))
+    admin.create_topics([NewTopic(partition[0], 1, 1)])
+    config, end = server.capture(name), {partition: OffsetSpec.LATEST}
+    for part in ("key", "value"):
+        config[f"{part}.converter"] = CONVERTERS["JSON envelope"]
+        config[f"{part}.converter.schemas.enable"] = "false"
+    for total, begin in (
+        (
+            count,
+            lambda: wait(lambda: worker.ask("PUT", f"/connectors/{name}/config", config)[0] < 300),
+        ),
+        (2 * count, lambda: sql(url, fill.format(count + 1, 2 * count))),
+    ):
+        before = cpu_seconds(worker)
+        begin()
+        wait(lambda: admin.list_offsets(end)[partition].offset >= total)  # noqa: B023
+        spent.append(cpu_seconds(worker) - before)
+    wait(lambda: worker.ask("DELETE", f"/connectors/{name}")[0] < 300)
+    return spent
+
+
+def capture(kind: str, address: str, folder: Path, count: int, rounds: int) -> dict[str, float]:
+    """Change events as JSON without envelope."""
+    jars = REPOSITORY / ".cache" / "connect" / "libs"
     with (
         Postgres() as server,
         WorkerProcess(kind, address, kind, folder, jvm=JVM, jars=jars) as worker,
         Admin(bootstrap_servers=address) as admin,
     ):
-        name = server.database()
-        url, partition = server.url(name), (f"{name}.public.t", 0)
-        columns = "id int PRIMARY KEY, n bigint, note text, price numeric(9,2), at timestamptz"
-        sql(url, f"CREATE TABLE t ({columns})", fill.format(1, count))
-        admin.create_topics([NewTopic(partition[0], 1, 1)])
-        config = server.capture(name)
-        for part in ("key", "value"):
-            config[f"{part}.converter"] = CONVERTERS["JSON envelope"]
-            config[f"{part}.converter.schemas.enable"] = "false"
-        worker.ready()
-        for phase, total in (("snapshot", count), ("stream", 2 * count)):
-            before = cpu_seconds(worker)
-            if phase == "snapshot":
-                worker.create("capture", config)
-            else:
-                sql(url, fill.format(count + 1, total))
-            end = {partition: OffsetSpec.LATEST}
-            wait(lambda: admin.list_offsets(end)[partition].offset >= total)  # noqa: B023
-            found[f"change capture, {phase}, rows per CPU-s"] = count / (
-                cpu_seconds(worker) - before
-            )
-    return found
+        runs = [capture_once(worker.ready(), server, admin, count) for _ in range(1 + rounds)]
+    phases = zip(("snapshot", "stream"), zip(*runs[1:], strict=True), strict=True)
+    return {
+        f"change capture, {phase}, rows per CPU-s": rate(count, spent) for phase, spent in phases
+    }
 
 
 def main() -> None:
@@ -130,7 +144,7 @@ def main() -> None:
             Path(name) / "node", {"group.initial.rebalance.delay.ms": "0"}
         ) as node:
             columns = [
-                capture(k, node.address, lines.parent, arguments.capture)
+                capture(k, node.address, lines.parent, arguments.capture, arguments.rounds)
                 if arguments.capture
                 else measure(k, node.address, lines, arguments.lines, arguments.rounds)
                 for k in kinds

@@ -1,6 +1,8 @@
 """`barnabas connect`, and the examples of docs/connect.md."""
 
+import contextlib
 import json
+import os
 import re
 import subprocess
 import sys
@@ -49,6 +51,44 @@ def test_the_first_example_copies_a_file_with_a_plugin_from_a_folder(address, tm
     assert done.stderr.endswith("read-lines: 2 records\nwrite-lines: 2 records\n")
     stored = json.loads((tmp_path / "connect.offsets").read_text())
     assert stored == {'["read-lines",{"filename":"in.txt"}]': {"position": 13}}
+
+
+def test_a_terminal_shows_records_rates_and_progress(address, tmp_path):
+    (tmp_path / "in.txt").write_text("line\n" * 1500)
+    (tmp_path / "lines.yaml").write_text(
+        f"connector.class: FileStreamSource\nfile: in.txt\ntopic: {unique('shown')}\n"
+    )
+    program, (screen, terminal) = Path(sys.executable).with_name("barnabas"), os.openpty()
+    command = [program, "connect", "run", "lines.yaml", "-b", address, "--no-rest"]
+    environment, shown = os.environ | {"TERM": "xterm", "COLUMNS": "120"}, b""
+    with subprocess.Popen(command, cwd=tmp_path, stderr=terminal, env=environment) as process:
+        os.close(terminal)
+        with open(screen, "rb", buffering=0) as output:
+            try:
+                while not re.search(rb"lines +0 +RUNNING +1,500 .*100%", shown):
+                    shown += output.read(4096)
+            finally:
+                process.terminate()
+                with contextlib.suppress(OSError):  # Linux raises EIO at the end
+                    while output.read(4096):
+                        pass
+    assert process.returncode == 0
+    assert b"PER SECOND" in shown
+
+
+def test_a_plugin_is_found_by_its_entry_point(tmp_path, monkeypatch, caplog):
+    (tmp_path / "packaged_plugins.py").write_text(example("plugins/my_plugins.py"))
+    info = tmp_path / "packaged-1.0.dist-info"
+    info.mkdir()
+    (info / "METADATA").write_text("Name: packaged\nVersion: 1.0\n")
+    (info / "entry_points.txt").write_text(
+        "[barnabas.connect.plugins]\nbroken = packaged_plugins:Nothing\n"
+        "counting = packaged_plugins:Numbers\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    with SourceHarness("counting", {"topic": "t", "limit": 3}) as source:
+        assert [record.value for record in source.read()] == [0, 1, 2]
+    assert "The plugin broken (packaged_plugins:Nothing) can't be loaded" in caplog.text
 
 
 def test_the_harness_example_passes(tmp_path):

@@ -296,3 +296,27 @@ def test_an_exactly_once_source_repeats_nothing_after_failures(standalone, addre
         eventually(lambda: worker.offsets(name) == done)
     values = [each.value for each in read_topic(address, name, 100)]
     assert values == [b"0:%d" % number for number in range(100)]
+
+
+@pytest.mark.parametrize(("timeout", "expected"), [("-1", ["a", "b", "c"]), ("1", ["a", "c"])])
+def test_a_transform_is_retried_until_errors_retry_timeout(standalone, address, timeout, expected):
+    name, attempts = unique("retry"), []
+
+    @transform
+    def lookup(record):
+        if record.value == "b":
+            attempts.append(record.offset)
+            if len(attempts) < 5:
+                raise RetriableError("the service is busy")
+        return record
+
+    produce(address, name, [b"a", b"b", b"c"])
+    config = {"connector.class": "Collector", "topics": name, **TOLERANT}
+    config |= {"transforms": "t", "transforms.t.type": "lookup"}
+    config |= {"errors.retry.timeout": timeout, "errors.retry.delay.max.ms": "10"}
+    with standalone(plugins=[lookup]) as worker:
+        worker.create(name, config | {"errors.deadletterqueue.topic.name": f"{name}.d"})
+        eventually(lambda: sink_offset(worker, name) == 3)
+    assert collected(name, 2) == expected
+    if "b" not in expected:
+        assert [each.value for each in read_topic(address, f"{name}.d", 1)] == [b"b"]

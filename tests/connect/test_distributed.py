@@ -1,14 +1,21 @@
 """Workers in a group: they share work, forward requests, and go on where another stopped."""
 
+import asyncio
 import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from barnabas import Consumer
 from barnabas.connect import ConnectError
+from barnabas.connect.runtime import logs
 from barnabas.connect.runtime.assignor import Assignor
 from barnabas.connect.runtime.config_store import ConfigState, Work
+from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.connect.test_delivery import create_topic
 from tests.connect.workers import LocalWorker, distributed, eventually, read_topic, unique
 
@@ -65,6 +72,39 @@ def test_a_store_that_would_lose_records_is_refused(address):
     create_topic(address, f"{name}-offset")
     with pytest.raises(ConnectError, match=r"cleanup\.policy=delete"):
         LocalWorker(address, distributed(name)).__enter__()
+
+
+def test_a_worker_waits_until_the_brokers_know_its_new_topics(address, monkeypatch):
+    name, asked, known = unique("new"), [], Consumer.partitions_for
+
+    async def late(self, topic):
+        asked.append(topic)
+        if asked.count(topic) < 3:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, topic)
+        return await known(self, topic)
+
+    monkeypatch.setattr(Consumer, "partitions_for", late)
+    with LocalWorker(address, distributed(name)) as worker:
+        assert worker.ask("GET", "/connectors") == (200, [])
+    assert len(asked) == 9
+    monkeypatch.setattr(logs, "NEW_TOPIC_MS", 0)
+    with pytest.raises(ConnectError, match="-config does not exist"):
+        LocalWorker(address, distributed(unique("never"))).__enter__()
+
+
+def test_a_request_that_outlasts_the_worker_gets_an_error_in_json(standalone, caplog):
+    arrived = threading.Event()
+
+    async def forever():
+        arrived.set()
+        await asyncio.Event().wait()
+
+    with ThreadPoolExecutor(1) as pool, standalone() as worker:
+        worker.worker.ready = SimpleNamespace(wait=forever)
+        answer = pool.submit(worker.ask, "GET", "/connectors")
+        eventually(arrived.is_set)
+    assert answer.result() == (503, {"error_code": 503, "message": "The worker is shutting down"})
+    assert "Traceback" not in caplog.text
 
 
 def test_task_configs_count_only_once_all_are_committed():

@@ -154,6 +154,8 @@ class Api:
                 return error_response(error.status, secrets.redact(str(error)))
             except (TimeoutError, ClientDisconnect):
                 return error_response(500, "Request timed out")
+            except asyncio.CancelledError:  # the server ends the requests that outlast its shutdown
+                return error_response(503, "The worker is shutting down")
             except Exception as error:
                 text = secrets.describe(error)
                 if not isinstance(error, ConnectError):

@@ -7,10 +7,10 @@ import fcntl
 import json
 import logging
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import ConfigResource, ResourceType
@@ -22,11 +22,14 @@ from barnabas.client.producer.api import Producer
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.runtime import java_offsets
 from barnabas.connect.runtime.topics import ensure_topic
-from barnabas.wire.errors import KafkaError
+from barnabas.host.clock import monotonic_ms
+from barnabas.wire.errors import ErrorCode, KafkaError
 
 Entry: TypeAlias = tuple[bytes, bytes | None]
 Apply: TypeAlias = Callable[[bytes, bytes | None, int], None]
 """Gets each record's key, value and offset."""
+NEW_TOPIC_MS: Final = 30_000
+_UNKNOWN: Final = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 _log = logging.getLogger("barnabas.connect")
 
 
@@ -165,11 +168,30 @@ class KafkaLog:
         if not await ensure_topic(self._admin, self.topic, partitions, factor, configs):
             await self._check_compacted()
         await self._consumer.start()
+        await self._until_known(self._assign)
+        self._reader = asyncio.create_task(self._read(apply))
+        await self._until_known(self.read_to_end)
+
+    async def _assign(self) -> None:
         numbers = await self._consumer.partitions_for(self.topic)
         self.partitions = [(self.topic, number) for number in numbers]
         await self._consumer.assign(self.partitions)
-        self._reader = asyncio.create_task(self._read(apply))
-        await self.read_to_end()
+
+    async def _until_known(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Each broker learns of a new topic some time after the controller has created it."""
+        deadline = monotonic_ms() + NEW_TOPIC_MS
+        while True:
+            try:
+                return await step()
+            except (KafkaError, AdminError) as error:
+                causes = error.failures.values() if isinstance(error, AdminError) else [error]
+                if any(getattr(cause, "code", None) != _UNKNOWN for cause in causes):
+                    raise
+                if monotonic_ms() >= deadline:
+                    raise ConnectError(
+                        f"the topic {self.topic} does not exist; create it, or let the worker do so"
+                    ) from error
+            await asyncio.sleep(0.05)
 
     async def _check_compacted(self) -> None:
         resource = ConfigResource(ResourceType.TOPIC, self.topic)
