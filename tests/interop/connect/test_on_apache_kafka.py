@@ -1,10 +1,17 @@
-"""Our worker with Apache Kafka as its broker."""
+"""Our worker with Apache Kafka as its broker: the tests of delivery and of groups, and one more."""
 
 import json
 
 import pytest
 
 from barnabas.cli.main import run
+from tests.connect.conftest import standalone  # noqa: F401
+from tests.connect.test_delivery import *  # noqa: F403
+from tests.connect.test_distributed import (  # noqa: F401
+    test_a_new_worker_goes_on_with_configs_states_and_offsets,
+    test_a_store_that_would_lose_records_is_refused,
+    test_two_workers_share_tasks_and_one_takes_over_exactly_once,
+)
 from tests.connect.workers import eventually, read_topic
 from tests.interop.connect.processes import WorkerProcess
 from tests.interop.kafka import KafkaProcess
@@ -17,9 +24,16 @@ SETTINGS = {
 }
 
 
-@pytest.mark.soak
-@pytest.mark.usefixtures("java")
-def test_exactly_once_dead_letters_and_a_restart(tmp_path, capsys):
+pytestmark = pytest.mark.soak
+
+
+@pytest.fixture(scope="module")
+def address(java, tmp_path_factory):  # noqa: ARG001
+    with KafkaProcess(tmp_path_factory.mktemp("kafka"), SETTINGS) as kafka:
+        yield kafka.address
+
+
+def test_exactly_once_dead_letters_and_a_restart(address, tmp_path, capsys):
     source, sink = tmp_path / "in.txt", tmp_path / "out.txt"
     reading = {"connector.class": "FileStreamSource", "file": str(source), "topic": "lines"}
     writing = {
@@ -32,19 +46,18 @@ def test_exactly_once_dead_letters_and_a_restart(tmp_path, capsys):
         "errors.deadletterqueue.topic.name": "rejects",
     }
     once = {"exactly_once_source_support": "enabled"}
-    with KafkaProcess(tmp_path / "kafka", SETTINGS) as kafka:
-        for number in (1, 2):
-            with source.open("a") as file:
-                file.write(f"{{broken\n{number}\n")
-            with WorkerProcess("ours", kafka.address, "group", tmp_path, **once) as worker:
-                worker.ready()
-                if number == 1:
-                    worker.create("out", writing)
-                    assert "'lines' does not exist" in worker.wait_for("out", "RUNNING")[0]["trace"]
-                    worker.create("in", reading)
-                eventually(lambda n=number: sink.exists() and f"{n}\n" in sink.read_text())
-                assert worker.stop() == 0
-        assert sink.read_text() == "1\n2\n"
-        assert len(read_topic(kafka.address, "lines", 4)) == 4
-        assert run(["dlq", "list", "-o", "json", "-b", kafka.address]) == 0
-        assert json.loads(capsys.readouterr().out) == [{"topic": "rejects", "records": 2}]
+    for number in (1, 2):
+        with source.open("a") as file:
+            file.write(f"{{broken\n{number}\n")
+        with WorkerProcess("ours", address, "group", tmp_path, **once) as worker:
+            worker.ready()
+            if number == 1:
+                worker.create("out", writing)
+                assert "'lines' does not exist" in worker.wait_for("out", "RUNNING")[0]["trace"]
+                worker.create("in", reading)
+            eventually(lambda n=number: sink.exists() and f"{n}\n" in sink.read_text())
+            assert worker.stop() == 0
+    assert sink.read_text() == "1\n2\n"
+    assert len(read_topic(address, "lines", 4)) == 4
+    assert run(["dlq", "list", "-o", "json", "-b", address]) == 0
+    assert {"topic": "rejects", "records": 2} in json.loads(capsys.readouterr().out)
