@@ -282,7 +282,6 @@ def comparable(event):
     return key["payload"], rows, list(payload), list(source), source["snapshot"], types, names
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("java")
 def test_debezium_sends_the_same_events(postgres, node, tmp_path):
     name, events = postgres.database(), {}

@@ -212,7 +212,6 @@ class Script:
             self.ask("GET", path)
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("java")
 def test_one_script_gets_the_same_answers_and_ours_takes_over_from_java(node, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
@@ -253,7 +252,6 @@ def test_one_script_gets_the_same_answers_and_ours_takes_over_from_java(node, tm
     assert not differences, "\n\n".join(f"java {a}\nours {b}" for a, b in differences)
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("java")
 def test_java_takes_over_from_ours(node, tmp_path):
     source = tmp_path / "source.txt"

@@ -22,7 +22,11 @@ install_packages() {
 }
 
 install_seaweedfs() {
-  { have micromamba && ! made seaweedfs 4.18; } || return 0
+  ! made seaweedfs 4.18 || return 0
+  if ! have micromamba; then
+    echo "SeaweedFS comes from conda-forge and needs micromamba; without it the S3 test cannot run" >&2
+    return 0
+  fi
   echo "Installing SeaweedFS"
   rm -rf "$home/seaweedfs"
   micromamba create -q -y -p "$home/seaweedfs" -c conda-forge seaweedfs=4.18 </dev/null >/dev/null
@@ -53,4 +57,6 @@ install_packages tap tap-jsonl==0.3.1
 install_packages target meltanolabs-target-csv==0.3.0
 if "$python" -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
   install_packages airbyte airbyte-source-faker==7.2.1
+else
+  echo "Airbyte's source-faker needs Python 3.12 or older; without it the Airbyte test cannot run" >&2
 fi

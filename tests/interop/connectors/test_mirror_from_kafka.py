@@ -1,13 +1,9 @@
 """MirrorMaker 2's connectors copy from Apache Kafka."""
 
-import pytest
-
 from barnabas.testing import Broker
 from tests.connectors.mirroring import check_mirroring
 from tests.interop.conftest import KEEP_OLD
 from tests.interop.kafka import KafkaProcess
-
-pytestmark = pytest.mark.soak
 
 
 def test_topics_and_group_offsets_are_copied(java, tmp_path):  # noqa: ARG001
