@@ -9,7 +9,8 @@ import pytest
 from tests.sim.cluster_run import SCENARIOS, ClusterSeed
 from tests.sim.many_seeds import check_many
 
-FIXED = range(17)
+FIXED = (*range(17), 2002, 2100)
+"""In the last two, the disk of the active controller fails, and is replaced by an empty one."""
 SCENARIO_SEEDS = range(1, 16)
 
 

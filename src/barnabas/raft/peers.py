@@ -138,7 +138,10 @@ def vote_answered(node: QuorumNode, event: VoteAnswered) -> None:
             node.become_leader()
     elif role.votes.won:
         node.become_candidate()
-    elif role.votes.lost or (event.voter_id == role.leader_id and not partition.vote_granted):
+    elif role.votes.lost:
+        node.lost_pre_vote()
+    elif not partition.vote_granted and event.voter_id == role.leader_id == partition.leader_id:
+        # The leader is there. One that came back with an empty disk refuses too, but names nobody.
         node.lost_pre_vote()
 
 

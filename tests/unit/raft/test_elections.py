@@ -161,6 +161,17 @@ def test_a_lost_pre_vote_returns_to_the_known_leader() -> None:
     assert member.role == Follower(4, 2, H2)
 
 
+def test_a_refusal_by_the_leader_ends_a_pre_vote_only_if_it_still_leads() -> None:
+    member, _ = node(1, 2, 3, election=ElectionState(4, 2))
+    expire(member, Timer.FETCH)
+    answer_vote(member, 2, granted=False, pre_vote=True, leader=2)
+    assert member.role == Follower(4, 2, H2)
+    expire(member, Timer.FETCH)
+    answer_vote(member, 2, granted=False, pre_vote=True)  # it is back with an empty disk
+    answer_vote(member, 3, granted=True, pre_vote=True)
+    assert isinstance(member.role, Candidate)
+
+
 def test_a_lost_pre_vote_without_a_leader_waits() -> None:
     member, _ = node(1, 2, 3)
     expire(member, Timer.ELECTION)

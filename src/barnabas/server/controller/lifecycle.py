@@ -42,6 +42,12 @@ EAGER_MS: Final = 50
 REGISTRATION_RETRY_MS: Final = 250
 #: A former process' session is over within this many session timeouts; after that it is alive.
 DUPLICATE_SESSIONS: Final = 2
+#: After these a registration is tried again. A controller whose disk fails is about to be replaced.
+PASSING_REFUSALS: Final = (
+    ErrorCode.DUPLICATE_BROKER_REGISTRATION,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+)
 #: How long a clean stop waits to hand over its partitions, with and without an active controller.
 SHUTDOWN_MS: Final = 30_000
 SHUTDOWN_LEADERLESS_MS: Final = 3_000
@@ -149,8 +155,7 @@ class Lifecycle:
             # Each new controller gives the former process a new session.
             if refused_in != (epoch := self._store.controller.epoch):
                 give_up_ms, refused_in = clock.monotonic_ms() + patience_ms, epoch
-            passing = (ErrorCode.DUPLICATE_BROKER_REGISTRATION, ErrorCode.REQUEST_TIMED_OUT)
-            if code not in passing or clock.monotonic_ms() >= give_up_ms:
+            if code not in PASSING_REFUSALS or clock.monotonic_ms() >= give_up_ms:
                 raise self._refusal(code)
             await clock.sleep(REGISTRATION_RETRY_MS)
 
