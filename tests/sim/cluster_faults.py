@@ -51,7 +51,8 @@ class Faults:
         if self._page_cache and kind in ("power_all", "disk_error"):
             kind = "kill_all"
         loses = kind in LOSSES or (self._page_cache and kind == "power")
-        if (loses and not healthy) or (self._recovering and kind in (*CRASHES, "reassign")):
+        whole = healthy and not self._replaced_voters()
+        if (loses and not whole) or (self._recovering and kind in (*CRASHES, "reassign")):
             kind = "isolate"
         else:
             self._recovering |= loses
@@ -217,6 +218,15 @@ class Faults:
 
     # -- what an operator does -------------------------------------------------------------------
 
+    def _replaced_voters(self) -> list:
+        """In a dynamic quorum a voter with a new disk stays lost until the operator replaces it."""
+        cluster = self.cluster
+        if not cluster.dynamic:
+            return []
+        keys = {m.id: m.store.settings.quorum.own for m in cluster.controllers if m.store}
+        voters = [voter.key for voter in cluster.active.store.voters.voters.values()]
+        return [key for key in voters if keys.get(key.id, key) != key]
+
     async def change_voters(self, _: Machine) -> None:
         """Remove a voter or add a controller, leaving three or more. Replaced disks go first."""
         cluster, active = self.cluster, self.cluster.active
@@ -224,7 +234,7 @@ class Faults:
             return
         keys = {m.id: m.store.settings.quorum.own for m in cluster.controllers if m.store}
         voters = [voter.key for voter in active.store.voters.voters.values()]
-        replaced = [key for key in voters if keys.get(key.id, key) != key]
+        replaced = self._replaced_voters()
         outside = [key for key in keys.values() if key.id not in active.store.voters.voters]
         if replaced or (len(voters) > 3 and (not outside or self._pick.randrange(2))):
             await self._operate(self._operator.remove_voter(self._pick.choice(replaced or voters)))

@@ -178,6 +178,9 @@ class Invariants:
             self.violated("M1", f"the delta to {new.provenance} does not give that image")
 
     def _partition_states(self, old, new) -> None:
+        for topic in old.topics.by_id.values():
+            if topic.id not in new.topics.by_id:  # a node that was down finds strays of that name
+                self._moved.update((topic.name, number) for number in topic.partitions)
         for topic in new.topics.by_id.values():
             before = old.topics.by_id.get(topic.id)
             for number, state in topic.partitions.items():
