@@ -3,7 +3,6 @@
 import base64
 import json
 import os
-import resource
 import subprocess
 import sys
 from datetime import UTC, date, datetime, time
@@ -251,6 +250,13 @@ def test_debeziums_types_are_decoded(broker, session):
     assert found == [{name: each[2] for name, each in given.items()}]
 
 
+def test_a_small_memory_limit_means_one_thread_and_a_plain_error(broker):
+    with Session(bootstrap_servers=broker.bootstrap_servers, memory_limit="20MB") as small:
+        assert rows(small, "select current_setting('threads') n") == [{"n": 1}]
+        with pytest.raises(SqlError, match=r"^[^\n]*Raise the memory limit[^\n]*$"):
+            rows(small, "select len(list(range)) from range(10000000)")
+
+
 def sql_process(broker, directory, *arguments):
     command = [sys.executable, "-m", "barnabas", "sql", "-b", broker.bootstrap_servers, *arguments]
     environment = os.environ | {"TMPDIR": str(directory)}
@@ -275,8 +281,8 @@ def test_watch_shows_new_records_and_leaves_no_copy(broker, tmp_path):
 
 @pytest.mark.soak
 def test_a_topic_larger_than_memory_is_grouped(tmp_path):
-    """1 GB that does not compress, in a process that the kernel gives 0.8 GB."""
-    rounds, per_round, limit = 100, 10_000, 768 << 20
+    """1 GB of distinct values that do not compress."""
+    rounds, per_round = 100, 10_000
     notes = [base64.b64encode(os.urandom(750)) for _ in range(per_round)]
     with Broker({"barnabas.ack.mode": "page-cache"}, directory=tmp_path / "node") as broker:
         broker.create_topic("large", 4)
@@ -285,7 +291,9 @@ def test_a_topic_larger_than_memory_is_grouped(tmp_path):
                 values = [b'{"n":%d,"note":"%b%d"}' % (n, note, n) for note in notes]
                 producer.send_many("large", values).result()
         sql = "select count(*) as notes, sum(n) as n from (select distinct note, n from large)"
-        with sql_process(broker, tmp_path, sql, "-o", "json", "--memory-limit", "200MB") as process:
-            resource.prlimit(process.pid, resource.RLIMIT_DATA, (limit, limit))
+        with sql_process(broker, tmp_path, sql, "-o", "json", "--memory-limit=200MB") as process:
             found = json.load(process.stdout)
+            peak_mb = os.wait4(process.pid, 0)[2].ru_maxrss // 1024
+    print(f"peak: {peak_mb} MB")
+    assert peak_mb < 700
     assert found == [{"notes": rounds * per_round, "n": sum(range(rounds)) * per_round}]

@@ -30,6 +30,8 @@ Progress = Callable[[str, int, int], None]
 """Called with a topic, how many of its offsets are read, and how many there are to read."""
 _MAX_SPOOLS: Final = 8
 _BATCH_ROWS: Final = 16_384
+_BYTES_PER_THREAD: Final = 190_000_000
+_UNITS: Final = {"bytes": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 _ADMIN_PREFIXES: Final = ("bootstrap.", "client.id", "security.", "ssl.", "sasl.", "default.api.")
 _log = logging.getLogger("barnabas.sql")
 
@@ -63,7 +65,7 @@ class Session:
         /,
         *,
         schema_registry: str | None = None,
-        memory_limit: str = "256MB",
+        memory_limit: str = "384MB",
         external_access: bool = True,
         directory: str | None = None,
         **options: object,
@@ -223,7 +225,6 @@ def query(
 def _open(directory: Path, memory_limit: str, external_access: bool) -> Any:
     (directory / "topics").mkdir()
     settings = {
-        "memory_limit": views.literal(memory_limit),
         "temp_directory": views.literal(directory / "spill"),
         "TimeZone": "'UTC'",
         "enable_external_file_cache": "false",
@@ -240,9 +241,21 @@ def _open(directory: Path, memory_limit: str, external_access: bool) -> Any:
         }
     with _as_sql_error():
         db = duckdb.connect(":memory:")
-        for name, value in settings.items():
+        db.execute(f"set global memory_limit = {views.literal(memory_limit)}").fetchall()
+        for name, value in {"threads": _threads(db), **settings}.items():
             db.execute(f"set global {name} = {value}").fetchall()
     return db
+
+
+def _threads(db: Any) -> int:
+    """One for each core, as far as the memory limit allows: with less each, DuckDB cannot spill."""
+    ((limit, cores),) = db.execute(
+        "select current_setting('memory_limit'), current_setting('threads')"
+    ).fetchall()
+    amount, _, unit = limit.partition(" ")
+    if unit not in _UNITS:
+        return int(cores)
+    return max(1, min(int(cores), int(float(amount) * _UNITS[unit] / _BYTES_PER_THREAD)))
 
 
 def _unparsed(cursor: Any, spool: Spool, rows: str, *, kept: bool) -> tuple[int, str]:
@@ -271,6 +284,9 @@ def _as_sql_error() -> Iterator[None]:
     try:
         yield
     except (duckdb.Error, pa.ArrowException, OSError, ImportError, RegistryError) as error:
-        raise SqlError(str(error)) from None
+        text = str(error)
+        if "Out of Memory Error" in text:  # DuckDB goes on to advise SET statements
+            text = f"{text.splitlines()[0]}. Raise the memory limit, or read a smaller range."
+        raise SqlError(text) from None
     except RecursionError:
         raise SqlError("The query is nested too deeply.") from None

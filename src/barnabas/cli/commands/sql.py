@@ -78,7 +78,7 @@ def registry_option(command: Command) -> Command:
 @click.option("--keep-unparsed", is_flag=True, help="Keep values that are not JSON, in _value.")
 @click.option(
     "--memory-limit",
-    default="256MB",
+    default="384MB",
     show_default=True,
     metavar="SIZE",
     help="Larger sorts, joins and groups spill to $TMPDIR.",
