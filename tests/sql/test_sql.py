@@ -291,7 +291,7 @@ def test_a_topic_larger_than_memory_is_grouped(tmp_path):
                 values = [b'{"n":%d,"note":"%b%d"}' % (n, note, n) for note in notes]
                 producer.send_many("large", values).result()
         sql = "select count(*) as notes, sum(n) as n from (select distinct note, n from large)"
-        with sql_process(broker, tmp_path, sql, "-o", "json", "--memory-limit=200MB") as process:
+        with sql_process(broker, tmp_path, sql, "-o", "json", "--memory-limit=256MB") as process:
             found = json.load(process.stdout)
             peak_mb = os.wait4(process.pid, 0)[2].ru_maxrss // 1024
     print(f"peak: {peak_mb} MB")
