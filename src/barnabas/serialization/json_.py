@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Generic, TypeVar, overload
 
 from barnabas.serialization.base import Context
-from barnabas.serialization.json_text import Loader, decimal, dumped, encode, loaded
+from barnabas.serialization.json_text import Loader, decimal, decode, dumped, encode, loaded
 from barnabas.serialization.shapes import shape_of
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class Json(Generic[T]):
         try:
             # Reading it back is cheaper than checking the types of the value in Python.
             data = encode(value)
-            if self._load(data) == value:
+            if (self._load(data) if self._decimals else decode(data)) == value:
                 return data
         except (TypeError, ValueError, ArithmeticError, RecursionError):
             pass

@@ -13,6 +13,8 @@ import msgspec
 _EXACT_CHARS: Final = 16
 """A double holds any number of 15 digits and a point."""
 encode: Final = msgspec.json.Encoder().encode
+decode: Final = msgspec.json.Decoder().decode
+"""Reads every fraction as a float, which is exact for what `encode` wrote."""
 
 
 class Number(float):
