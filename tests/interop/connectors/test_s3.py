@@ -14,7 +14,6 @@ from tests.interop.connectors.installed import installed, running
 from tests.interop.kafka import free_port
 
 pytestmark = [
-    pytest.mark.soak,
     pytest.mark.usefixtures("libraries"),
     pytest.mark.filterwarnings("ignore"),
 ]

@@ -9,7 +9,6 @@ from barnabas.connect import ConfigError, Record, Schema
 from barnabas.connect.testing import SinkHarness
 
 pytestmark = [
-    pytest.mark.soak,
     pytest.mark.usefixtures("libraries"),
     pytest.mark.filterwarnings("ignore"),
 ]
