@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from barnabas.client.cluster import Cluster
-from barnabas.client.errors import error_code
+from barnabas.client.errors import ClientError, error_code
 from barnabas.client.metadata import MetadataCache
 from barnabas.client.producer.batches import Batch, Identity
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -66,6 +66,8 @@ async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
         response = await cluster.ask(request, InitProducerIdResponse)
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(error_code(response.error_code), "no producer id")
+        if min(response.producer_id, response.producer_epoch) < 0:
+            raise ClientError("the node gave a negative producer id or epoch")
         return Identity(response.producer_id, response.producer_epoch)
 
     return await cluster.retrying(attempt, timeout_ms)
