@@ -8,6 +8,8 @@ from typing import Any
 from barnabas.wire.codec import encode
 from barnabas.wire.layout import Where, place
 from barnabas.wire.message import Field, Message
+from barnabas.wire.messages.create_acls_request import AclCreation
+from barnabas.wire.messages.delete_acls_request import DeleteAclsFilter
 from barnabas.wire.messages.produce_request import ProduceRequest
 from tests.hostile.target import frame
 
@@ -38,6 +40,8 @@ def _with(cls: type[Message], field: Field, value: Any) -> Message:
 
 
 def _element(field: Field) -> Any:
+    if field.struct in (AclCreation, DeleteAclsFilter):
+        return field.struct(2, "t", 3, "User:u", "*", 3, 3)  # with UNKNOWN the node would hang up
     return field.struct() if field.struct else SCALARS.get(field.element or "", 1)
 
 

@@ -113,6 +113,7 @@ class ZooKeeperSeed(ClusterSeed):
         for machine in cluster.machines:
             machine.__class__, machine.roles = ZooKeeperMachine, BOTH
         cluster.controllers = cluster.brokers = cluster.machines
+        cluster.dynamic = False
         self.chance = Random(f"{seed}/zookeeper")
         self.ensemble = Ensemble(self.world.loop, self.chance)
         self.invariants = ZooKeeperInvariants(cluster, self.ensemble, verbose=verbose)
