@@ -51,8 +51,9 @@ class Faults:
         if self._page_cache and kind in ("power_all", "disk_error"):
             kind = "kill_all"
         loses = kind in LOSSES or (self._page_cache and kind == "power")
-        whole = healthy and not self._replaced_voters()
-        if (loses and not whole) or (self._recovering and kind in (*CRASHES, "reassign")):
+        if (loses and not (healthy and self._can_spare_a_voter())) or (
+            self._recovering and kind in (*CRASHES, "reassign")
+        ):
             kind = "isolate"
         else:
             self._recovering |= loses
@@ -218,11 +219,14 @@ class Faults:
 
     # -- what an operator does -------------------------------------------------------------------
 
-    def _replaced_voters(self) -> list:
+    def _can_spare_a_voter(self) -> bool:
         """In a dynamic quorum a voter with a new disk stays lost until the operator replaces it."""
+        if not self.cluster.dynamic:
+            return True
+        return len(self.cluster.active.store.voters.voters) > 2 and not self._replaced_voters()
+
+    def _replaced_voters(self) -> list:
         cluster = self.cluster
-        if not cluster.dynamic:
-            return []
         keys = {m.id: m.store.settings.quorum.own for m in cluster.controllers if m.store}
         voters = [voter.key for voter in cluster.active.store.voters.voters.values()]
         return [key for key in voters if keys.get(key.id, key) != key]
