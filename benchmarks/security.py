@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import statistics
 import tempfile
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -18,7 +19,8 @@ from tests.interop.security.secured import PASSWORD, make_stores, secure
 EVENTS = 300_000
 REQUESTS = 40_000
 ACLS = 10_000
-ROUNDS = 3
+ROUNDS = 7
+KINDS = ("kafka", "barnabas")
 #: The anonymous user of the open listener is decided by ACLs, as any other would be.
 SETTINGS = {
     "connections.max.reauth.ms": 0,
@@ -72,42 +74,45 @@ def add_acls(target: Target) -> None:
         admin.create_acls(acls)
 
 
+def medians(
+    measure: Callable[[Target], Sequence[float]], targets: Sequence[Target]
+) -> list[list[float]]:
+    """For each target, the median of each figure. Targets take turns, and the first round warms up."""
+    rounds = [[measure(target) for target in targets] for _ in range(ROUNDS + 1)][1:]
+    return [
+        [statistics.median(figure) for figure in zip(*node, strict=True)]
+        for node in zip(*rounds, strict=True)
+    ]
+
+
+def print_row(title: str, kafka: float, ours: float) -> None:
+    """One figure of both."""
+    print(f"{title:<42} Kafka {number(kafka):>9}  Barnabas {number(ours):>9}  {ours / kafka:.2f}×")
+
+
 def main() -> None:
     """Print the medians of alternating rounds."""
     loaders.build()
+    print(machine())
     with tempfile.TemporaryDirectory(prefix="barnabas-bench-") as name, ExitStack() as stack:
         folder = Path(name)
         make_stores(folder)
-        nodes = [
-            secure(make_node(kind, folder), folder, SETTINGS) for kind in ("kafka", "barnabas")
+        secured = [
+            Target(stack.enter_context(secure(make_node(kind, folder), folder, SETTINGS)))
+            for kind in KINDS
         ]
-        targets = [Target(stack.enter_context(node)) for node in nodes]
-
-        def medians(measure):
-            rounds = [[measure(target) for target in targets] for _ in range(ROUNDS + 1)][1:]
-            return [
-                [statistics.median(figure) for figure in zip(*node, strict=True)]
-                for node in zip(*rounds, strict=True)
-            ]
-
-        def row(title, kafka, ours):
-            print(
-                f"{title:<45} Kafka {number(kafka):>9}  Barnabas {number(ours):>9}  {ours / kafka:.2f}×"
-            )
-
-        print(machine())
-        kafka, ours = medians(lambda target: (*over_tls(target, folder), single_events(target)))
-        titles = (
-            "produce 1 KB over SASL_SSL, events/s",
-            "consume 1 KB over SASL_SSL, events/s",
-            "single-event requests/s, no ACLs",
-        )
-        for each in zip(titles, kafka, ours, strict=True):
-            row(*each)
-        for target in targets:
+        for target in secured:
             add_acls(target)
-        kafka, ours = medians(lambda target: (single_events(target),))
-        row(f"single-event requests/s, {ACLS:,} ACLs", kafka[0], ours[0])
+        kafka, ours = medians(lambda target: over_tls(target, folder), secured)
+        for index, verb in enumerate(("produce", "consume")):
+            print_row(f"{verb} 1 KB over SASL_SSL, events/s", kafka[index], ours[index])
+        (folder / "open").mkdir()
+        unsecured = [
+            Target(stack.enter_context(make_node(kind, folder / "open"))) for kind in KINDS
+        ]
+        rates = [rate for (rate,) in medians(lambda t: (single_events(t),), unsecured + secured)]
+        print_row("single-event requests/s, no authorizer", *rates[:2])
+        print_row(f"single-event requests/s, {ACLS:,} ACLs", *rates[2:])
 
 
 if __name__ == "__main__":
