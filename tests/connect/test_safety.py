@@ -128,6 +128,44 @@ def test_overrides_tune_a_client_but_do_not_redirect_it():
     assert problems(SOURCE | {"producer.override.bootstrap.servers": "b:1"}, policy) == {}
 
 
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ssl.keystore.location", "{}"),
+        ("sasl.kerberos.keytab", "FILE:{}"),
+        ("sasl.jaas.config", 'Krb5LoginModule required keyTab="{}";'),
+        ("sasl.jaas.config", 'OAuthBearerLoginModule required ssl.truststore.location="{}";'),
+        ("sasl.oauthbearer.token.endpoint.url", "file://{}"),
+        ("sasl.oauthbearer.token.endpoint.url", "FILE://localhost{}"),
+    ],
+)
+def test_a_connectors_client_reads_only_allowed_files(tmp_path, monkeypatch, name, value):
+    """The content of a token file would go to a broker of the connector's choice."""
+    monkeypatch.chdir(tmp_path)
+    policy = {"connector.client.config.override.policy": "All"}
+    limited = policy | {"connector.allowed.paths": str(tmp_path)}
+    mirror = {
+        "name": "n",
+        "connector.class": "MirrorSourceConnector",
+        "source.cluster.alias": "a",
+        "source.cluster.bootstrap.servers": "127.0.0.1:1",
+    }
+    source = SOURCE | {"file": "input"}
+    for config, key in ((source, f"producer.override.{name}"), (mirror, f"source.cluster.{name}")):
+        inside = config | {key: value.format(tmp_path / "a")}
+        assert problems(inside, limited) == {}
+        outside = config | {key: value.format(tmp_path.parent / "a")}
+        assert "outside the allowed" in problems(outside, limited)[key]
+        if "truststore" not in value:
+            assert "the worker's own" in problems(inside, policy | {name: inside[key]})[key]
+
+
+def test_the_workers_security_settings_reach_its_clients_under_any_name():
+    settings = {"enable.ssl.certificate.verification": "false", "https.ca.location": "ca.pem"}
+    for role in ("producer", "consumer", "admin"):
+        assert WorkerConfig(settings).client(role).items() >= settings.items()
+
+
 def test_the_workers_registry_login_does_not_follow_a_connectors_url():
     worker = {
         "value.converter": "AvroConverter",

@@ -18,11 +18,21 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
 
-from barnabas import Admin, AuthenticationFailed, ClientError, Consumer, KafkaError, Producer, sync
+from barnabas import (
+    Admin,
+    AuthenticationFailed,
+    ClientError,
+    Consumer,
+    KafkaError,
+    Producer,
+    sql,
+    sync,
+)
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.config.values import ConfigError
 from barnabas.host.certificates import issue, make_authority
+from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.headers import request_frame
@@ -224,6 +234,22 @@ def test_acls_deny_by_default_and_denials_are_audited(secured, caplog):
     assert admin.delete_acls([every])[every].result(30) == [acl]
     with pytest.raises(KafkaError):
         round_trip(alice, "shop.orders", [b"x"])
+
+
+def test_sql_and_streams_take_a_token_callback(secured, tmp_path):
+    round_trip(client(secured), "tokens", [b"1"])
+    options = {
+        "bootstrap_servers": secured.bootstrap_servers,
+        "security_protocol": "SASL_SSL",
+        "enable_ssl_certificate_verification": False,
+        "sasl_mechanism": "OAUTHBEARER",
+        "oauth_cb": lambda: token("admin"),
+    }
+    assert sql.query("select count(*) n from tokens", **options).to_pylist() == [{"n": 1}]
+    builder, seen = StreamsBuilder(), []
+    builder.stream("tokens").foreach(lambda _, value: seen.append(value))
+    with KafkaStreams(builder.build(), application_id="tokens", state_dir=tmp_path, **options):
+        until(lambda: seen == [b"1"])
 
 
 def test_describe_configs_shows_no_secret(secured):

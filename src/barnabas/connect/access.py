@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from barnabas.connect.config import suggestion
-from barnabas.connect.errors import ConnectError
+from barnabas.connect.errors import ConfigError, ConnectError
+from barnabas.security.named_files import named_files
 
 
 class AccessDenied(ConnectError):
@@ -41,6 +42,14 @@ class Access:
                 "add its folder to connector.allowed.paths in the worker's config"
             )
         return real
+
+    def check_client(self, settings: Mapping[str, str]) -> None:
+        """Raises `ConfigError` if client settings name a file that is not allowed."""
+        for file in named_files(settings):
+            try:
+                self.path(file.path)
+            except AccessDenied as error:
+                raise ConfigError(file.setting, str(error)) from None
 
     def command(self, name: str) -> list[str]:
         """The arguments of the worker's `commands.NAME`. Raises `AccessDenied`."""

@@ -10,11 +10,12 @@ from base64 import b64encode, urlsafe_b64decode
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import urlencode, urlsplit
 
 from barnabas.host.http import HttpFailed, HttpRequest, exchange
 from barnabas.host.keystores import client_context
 from barnabas.security.errors import LoginFailed
+from barnabas.security.named_files import url_path
 from barnabas.security.settings import SaslSettings, TlsSettings
 
 TIMEOUT_MS: Final = 8_000
@@ -97,7 +98,7 @@ def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
 def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, str]]:
     """The client credentials grant (RFC 6749, 4.4), or the content of a file: URL."""
     url = settings.token_url or ""
-    if url.startswith("file:"):
+    if url_path(url) is not None:
         return _fetch(url, None)[1].decode(errors="replace").strip(), now_ms, {}
     login = b64encode(f"{settings.username or ''}:{settings.password or ''}".encode()).decode()
     form = {
@@ -145,10 +146,10 @@ def _fetch(
     url: str, ca: str | None, headers: Mapping[str, str] | None = None, body: bytes | None = None
 ) -> tuple[int, bytes]:
     """Raises `OSError`."""
-    parts = urlsplit(url)
-    if parts.scheme == "file":
-        with open(unquote(parts.path), "rb") as file:
+    if (path := url_path(url)) is not None:
+        with open(path, "rb") as file:
             return 200, file.read(MAX_BYTES)
+    parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise OSError("an OAuth URL must begin with https://, http:// or file:")
     secure = parts.scheme == "https"

@@ -16,9 +16,11 @@ import duckdb
 import pyarrow as pa
 
 from barnabas.client.admin.blocking import Admin
+from barnabas.client.admin.settings import connection_settings
 from barnabas.client.consumer.blocking import Consumer
 from barnabas.client.consumer.ranges import offsets_at, read_ranges, reader_settings
 from barnabas.client.positions import Start, parse_start
+from barnabas.client.producer.settings import setting_name
 from barnabas.serialization.registry.any_format import AnyFormat
 from barnabas.serialization.registry.schemas import RegistryError
 from barnabas.sql import views
@@ -32,7 +34,6 @@ _MAX_SPOOLS: Final = 8
 _BATCH_ROWS: Final = 16_384
 _BYTES_PER_THREAD: Final = 190_000_000
 _UNITS: Final = {"bytes": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
-_ADMIN_PREFIXES: Final = ("bootstrap.", "client.id", "security.", "ssl.", "sasl.", "default.api.")
 _log = logging.getLogger("barnabas.sql")
 
 
@@ -72,7 +73,7 @@ class Session:
     ) -> None:
         """`settings` and `options` are a consumer's. `memory_limit` is DuckDB's, which spills to
         `directory` beyond it. Without `external_access` queries reach no file and no network."""
-        given = {name.replace("_", "."): value for name, value in options.items()}
+        given = {setting_name(name): value for name, value in options.items()}
         self._settings = reader_settings({**(settings or {}), **given})
         self._registry = None if schema_registry is None else AnyFormat(schema_registry)
         self._spools: dict[tuple[str, Start, Start], Spool] = {}
@@ -81,8 +82,7 @@ class Session:
             scratch = tempfile.TemporaryDirectory(prefix="barnabas-sql-", dir=directory)
             self._directory = Path(stack.enter_context(scratch))
             self._db = stack.enter_context(_open(self._directory, memory_limit, external_access))
-            shared = {k: v for k, v in self._settings.items() if k.startswith(_ADMIN_PREFIXES)}
-            self._admin = stack.enter_context(Admin(shared))
+            self._admin = stack.enter_context(Admin(connection_settings(self._settings)))
             self._consumer = stack.enter_context(Consumer(self._settings))
             stack.callback(self._result.close)
             self._stack = stack.pop_all()

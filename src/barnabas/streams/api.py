@@ -16,6 +16,7 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Final, Self
 
+from barnabas.client.producer.settings import setting_name
 from barnabas.host.background import LoopThread
 from barnabas.host.disk import HostDisk
 from barnabas.host.random_ import HostRandom
@@ -69,7 +70,7 @@ class KafkaStreams:
         self._paused = False
 
     def _configured(self, overrides: Mapping[str, object]) -> Application:
-        options = {n: v for n, v in self._options.items() if n.replace("_", ".") not in overrides}
+        options = {n: v for n, v in self._options.items() if setting_name(n) not in overrides}
         config = {**self._given, **overrides} if overrides else self._given
         settings = streams_settings(config, options)
         state_dir = os.path.abspath(os.path.expanduser(settings.streams.state_dir))

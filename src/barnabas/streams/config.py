@@ -14,7 +14,7 @@ from barnabas.client import unsupported_configs
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.settings import consumer_settings
-from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_settings
+from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_settings, setting_name
 from barnabas.topology.config import TaskConfig
 from barnabas.topology.errors import log_and_continue, log_and_fail
 
@@ -109,12 +109,8 @@ class Settings:
         return replace(self.producer, transactional_id=transactional_id)
 
 
-def _dotted(name: str) -> str:
-    return name.replace("_", ".")
-
-
-_OWN: Final = {_dotted(each.name): each for each in fields(StreamsConfig)}
-_TASK: Final = {_dotted(each.name): each for each in fields(TaskConfig)}
+_OWN: Final = {setting_name(each.name): each for each in fields(StreamsConfig)}
+_TASK: Final = {setting_name(each.name): each for each in fields(TaskConfig)}
 
 
 def streams_settings(
@@ -125,9 +121,9 @@ def streams_settings(
         raise TypeError(f"settings have names, such as application_id={config!r}")
     given = dict(config or {})
     for option, value in options.items():
-        if _dotted(option) in given:
-            raise ValueError(f"{_dotted(option)} is given twice")
-        given[_dotted(option)] = value
+        if setting_name(option) in given:
+            raise ValueError(f"{setting_name(option)} is given twice")
+        given[setting_name(option)] = value
     streams = StreamsConfig(**_take(given, _OWN))
     if not re.fullmatch(r"[a-zA-Z0-9_-][a-zA-Z0-9._-]{0,199}", streams.application_id):
         raise ValueError(
@@ -200,7 +196,7 @@ def _with_clients(
     """A name without a prefix goes to each client, unless only the other kind of client has it."""
     of_producer = {*CLIENT, *PRODUCER, *unsupported_configs.PRODUCER}
     of_consumer = {*CLIENT, *unsupported_configs.CONSUMER}
-    of_consumer |= {_dotted(each.name) for each in fields(ConsumerConfig)}
+    of_consumer |= {setting_name(each.name) for each in fields(ConsumerConfig)}
     scoped: dict[str, dict[str, object]] = {prefix: {} for prefix in ("", *_PREFIXES)}
     for name, value in given.items():
         prefix = next((each for each in _PREFIXES if name.startswith(each)), "")

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
-from barnabas.client import unsupported_configs
+from barnabas.client import librdkafka_names, unsupported_configs
 from barnabas.client.addresses import DEFAULT, parse_addresses
 from barnabas.client.admin.calls import AdminConfig
 from barnabas.client.cluster import Address
 from barnabas.client.config import ClientConfig
 from barnabas.client.producer.settings import CLIENT, PRODUCER, named
+from barnabas.security.settings import CLIENT_NAMES
 
+Value = TypeVar("Value")
 _BOOTSTRAP: Final = "bootstrap.servers"
 _RETRIES: Final = "retries"
 ADMIN: Final = (*CLIENT, _RETRIES, _BOOTSTRAP)
@@ -24,6 +26,19 @@ class AdminSettings(NamedTuple):
     addresses: Sequence[Address]
     client: ClientConfig
     admin: AdminConfig
+
+
+def connection_settings(settings: Mapping[str, Value]) -> dict[str, Value]:
+    """Of the settings of any kind of client, those that an Admin needs to connect in the same way.
+
+    Misspelled security settings stay, so that the Admin refuses them.
+    """
+    names = {*ADMIN, *librdkafka_names.names_for(ADMIN), *CLIENT_NAMES}
+    return {
+        name: value
+        for name, value in settings.items()
+        if name in names or name.startswith(("security.", "ssl.", "sasl."))
+    }
 
 
 def admin_settings(

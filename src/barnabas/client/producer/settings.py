@@ -216,6 +216,11 @@ def named(
     return {**settings, "security.protocol": security}
 
 
+def setting_name(keyword: str) -> str:
+    """The name of the setting that a keyword argument stands for. `oauth_cb` has no dots."""
+    return keyword if keyword in CLIENT_NAMES else keyword.replace("_", ".")
+
+
 def _unknown(name: str, known: Iterable[str]) -> str:
     near = get_close_matches(str(name), list(known), n=1)
     return f"unknown setting {name!r}" + (f"; did you mean {near[0]!r}?" if near else "")

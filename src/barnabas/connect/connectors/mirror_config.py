@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from barnabas.client.admin.blocking import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Source, SourceContext
 from barnabas.connect.connectors.mirror_formats import ReplicationPolicy
@@ -110,12 +109,9 @@ class MirrorConnector(Source):
         """The clients' settings must be valid, and name only allowed files."""
         if config["source.cluster.alias"] == config["target.cluster.alias"]:
             raise ConfigError("target.cluster.alias", "must differ from source.cluster.alias")
-        for key, value in config.raw.items():
-            try:
-                if key.startswith(("source.", "target.")) and key.endswith((".location", ".file")):
-                    context.path(value)
-            except AccessDenied as error:
-                raise ConfigError(key, str(error)) from None
+        context.access.check_client(
+            {k: v for k, v in config.raw.items() if k.startswith(("source.", "target."))}
+        )
         for role in ("admin", "consumer", "producer") if "topics" in config else ():
             if problem := client_problem(role, client_settings(config, "source", role)):
                 raise ConfigError(

@@ -326,7 +326,7 @@ class _Loader:
         for role in ROLES:
             prefix = f"{role}.override."
             overrides = prefixed(self._raw, prefix)
-            for name, value in overrides.items():
+            for name in overrides:
                 if not any(fnmatchcase(name, pattern) for pattern in allowed):
                     self._problem(
                         prefix + name,
@@ -334,12 +334,11 @@ class _Loader:
                         f"allow this override.{suggestion(name, allowed)}",
                     )
                     return
-                try:
-                    if name.endswith((".location", ".file")):
-                        self._worker.access.path(value)
-                except ConnectError as error:
-                    self._problem(prefix + name, error)
-                    return
+            try:
+                self._worker.access.check_client(overrides)
+            except ConfigError as error:
+                self._spec.problems += [Problem(prefix + key, text) for key, text in error.problems]
+                return
             if overrides and (text := client_problem(role, self._spec.client_settings(role))):
                 named = next((name for name in overrides if name in text), next(iter(overrides)))
                 self._problem(prefix + named, text)

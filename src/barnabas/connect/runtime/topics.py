@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.settings import ADMIN
+from barnabas.client.admin.settings import connection_settings
 from barnabas.client.admin.topics import NewTopic
 from barnabas.connect.config import Config, suggestion
 from barnabas.connect.errors import ConnectError
@@ -23,10 +23,7 @@ _TOLERATED = (
 
 async def visible_topics(settings: Mapping[str, str]) -> list[str]:
     """The topics that a client with these settings, of any role, may describe."""
-    shared = ("bootstrap.", "security.", "ssl.", "sasl.")
-    async with Admin(
-        {k: v for k, v in settings.items() if k in ADMIN or k.startswith(shared)}
-    ) as admin:
+    async with Admin(connection_settings(settings)) as admin:
         return list(await admin.list_topics(list_internal=True))
 
 

@@ -11,13 +11,15 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from barnabas.client.admin.settings import ADMIN, admin_settings
+from barnabas.client.admin.settings import ADMIN, admin_settings, connection_settings
 from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.producer.settings import producer_settings
 from barnabas.connect.access import Access, real_path
 from barnabas.connect.config import Setting, parse, prefixed, unknown_keys
 from barnabas.connect.errors import ConfigError, Problem, raise_problems
 from barnabas.connect.runtime.secrets import Secrets, read_properties
+from barnabas.security.named_files import named_files
+from barnabas.security.settings import CLIENT_NAMES
 
 ROLES: Final = ("producer", "consumer", "admin")
 STORES: Final = ("config", "offset", "status")
@@ -79,6 +81,7 @@ _ACCEPTED: Final = (
     *("*.converter.*", "commands.*", "config.providers*", "plugin.discovery", "connect.protocol"),
     "listeners.https.ssl.*store.type",
     *ADMIN,
+    *CLIENT_NAMES,
 )
 
 
@@ -148,8 +151,7 @@ class WorkerConfig:
 
     def common_client(self) -> dict[str, str]:
         """What every client of the worker gets: the address, security and time-outs."""
-        shared = {k: v for k, v in self.raw.items() if k in ADMIN or k.startswith(_SECURITY)}
-        return {**shared, "bootstrap.servers": self["bootstrap.servers"]}
+        return {**connection_settings(self.raw), "bootstrap.servers": self["bootstrap.servers"]}
 
     def client(self, role: str) -> dict[str, str]:
         """The settings of a connector's producer, consumer or admin client."""
@@ -232,8 +234,7 @@ class WorkerConfig:
         for key, text in self.raw.items():
             if key.startswith("config.providers.") and key.endswith(".allowed.paths"):
                 own += map(str.strip, text.split(","))
-            elif key.endswith(("keystore.location", "key.location")):
-                own.append(text.strip())
+        own += [each.path.strip() for each in named_files(self.raw) if each.secret]
         protected = [real_path(each) for each in own if each]
         protected += [real_path(Path(__file__).parents[2]), *self.plugin_paths]
         return Access(folders if self.exposed or allowed else None, protected, commands)

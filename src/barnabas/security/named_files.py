@@ -1,0 +1,48 @@
+"""The files that client settings make a client read.
+
+A client sends a token file's content to its broker, so a program that takes settings from others must
+check these paths.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from barnabas.security.errors import SecurityConfigError
+from barnabas.security.jaas import parse_jaas
+
+
+class NamedFile(NamedTuple):
+    """A path, the setting that names it, and whether the file holds a key or a token."""
+
+    setting: str
+    path: str
+    secret: bool
+
+
+def named_files(settings: Mapping[str, str]) -> Iterator[NamedFile]:
+    """Paths in settings, `file:` URLs and JAAS options. The settings' names may have any prefix."""
+    for name, value in settings.items():
+        if name.endswith("sasl.jaas.config"):
+            with suppress(SecurityConfigError):  # no client starts with it
+                options = parse_jaas(value).options
+                yield from (each._replace(setting=name) for each in named_files(options))
+        elif name.endswith("endpoint.url"):
+            if (path := url_path(value)) is not None:
+                yield NamedFile(name, path, True)
+        elif name.endswith(("keytab", "keyTab")):  # Kerberos allows a type in front
+            yield NamedFile(name, value.removeprefix("WRFILE:").removeprefix("FILE:"), True)
+        elif name.endswith((".location", ".file")):
+            yield NamedFile(name, value, name.endswith(("keystore.location", "key.location")))
+
+
+def url_path(url: str) -> str | None:
+    """The path of a `file:` URL; None for any other text."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return None
+    return unquote(parts.path) if parts.scheme == "file" else None
