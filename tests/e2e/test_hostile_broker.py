@@ -283,6 +283,11 @@ def test_every_answer_may_be_a_lie(node: Broker, work: str, name: str) -> None:
     asyncio.run(main())
 
 
+def test_a_transactional_producer_refuses_a_negative_id(node: Broker) -> None:
+    found = asyncio.run(met(node, transact, LIES["odd producer ids"], whole))
+    assert "negative producer id" in str(found)
+
+
 @pytest.mark.parametrize("name", NOISES)
 @pytest.mark.parametrize("work", ["administer", "transact"])
 def test_noise_for_others(node: Broker, work: str, name: str) -> None:

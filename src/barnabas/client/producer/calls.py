@@ -58,6 +58,13 @@ def outcomes(
         yield batch, answers.get((batch.topic, batch.partition))
 
 
+def identity_in(response: InitProducerIdResponse) -> Identity:
+    """The producer id and epoch of a response without an error. Raises `ClientError`."""
+    if min(response.producer_id, response.producer_epoch) < 0:
+        raise ClientError("the node gave a negative producer id or epoch")
+    return Identity(response.producer_id, response.producer_epoch)
+
+
 async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
     """A producer id without transactions. Raises `KafkaError`, `ClientError` when time is up."""
 
@@ -66,8 +73,6 @@ async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
         response = await cluster.ask(request, InitProducerIdResponse)
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(error_code(response.error_code), "no producer id")
-        if min(response.producer_id, response.producer_epoch) < 0:
-            raise ClientError("the node gave a negative producer id or epoch")
-        return Identity(response.producer_id, response.producer_epoch)
+        return identity_in(response)
 
     return await cluster.retrying(attempt, timeout_ms)

@@ -11,6 +11,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import AlreadyCommitted, CannotConnect, ClientError, error_code, only
 from barnabas.client.offsets import GroupMetadata, Offsets, checked_offsets
+from barnabas.client.producer.calls import identity_in
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.transaction_core import (
     FATAL_OF_COORDINATOR,
@@ -206,13 +207,12 @@ class Transactions:
             producer_epoch=epoch,
         )
 
-        async def attempt(node: Connection) -> InitProducerIdResponse:
+        async def attempt(node: Connection) -> tuple[int, int]:
             answer = await node.request(request, InitProducerIdResponse)
             _check(answer.error_code, "InitProducerId")
-            return answer
+            return identity_in(answer)
 
-        answer = await self._asking(_TRANSACTION, self._id, attempt)
-        self._core.restart(answer.producer_id, answer.producer_epoch)
+        self._core.restart(*await self._asking(_TRANSACTION, self._id, attempt))
 
     async def _end(self, *, committed: bool) -> None:
         state = self._state
