@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, Literal, TypeAlias
 
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.exits import Exit, Failure, sentence
 from barnabas.cli.options import BOOTSTRAP_SERVERS, given_settings, parse_bootstrap
 from barnabas.cli.output import note
 from barnabas.client.admin.settings import admin_settings
@@ -49,7 +49,7 @@ def client_settings(
     try:
         _parser(role)(settings, {})
     except (ValueError, TypeError) as error:
-        raise Failure(f"{str(error).rstrip('.')}.", Exit.USAGE) from None
+        raise Failure(sentence(error), Exit.USAGE) from None
     return settings
 
 

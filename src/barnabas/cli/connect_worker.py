@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from barnabas.cli import logs
 from barnabas.cli.connect_files import ConnectorFile
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.exits import Exit, Failure, sentence
 from barnabas.cli.output import counted, note
 from barnabas.connect.errors import ConfigError, ConnectError
 from barnabas.connect.plugins import Plugins
@@ -79,7 +79,7 @@ def serve(
     except ConfigError as error:
         raise _invalid("The worker's config", error) from None
     except ConnectError as error:
-        raise Failure(f"{error}.", Exit.CANNOT_START) from None
+        raise Failure(sentence(error), Exit.CANNOT_START) from None
     root = logging.getLogger()
     root.handlers[:] = [_Stderr(root.handlers[0].formatter, config.secrets.redact)]
     try:

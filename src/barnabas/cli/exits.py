@@ -38,12 +38,16 @@ MEANINGS: dict[Exit, str] = {
 }
 
 
+def sentence(error: object) -> str:
+    """An error's text with a full stop, unless it ends with one or with "did you mean 'x'?"."""
+    text = str(error)
+    return text if text.endswith((".", "?")) else f"{text}."
+
+
 class Failure(Exception):
     """Ends the command: `message` goes to stderr as one sentence, `hint` says what to do next."""
 
     def __init__(self, message: str, code: Exit = Exit.FAILED, hint: str | None = None) -> None:
-        if message.endswith("?."):  # callers add a full stop, also to "did you mean 'x'?"
-            message = message[:-1]
         super().__init__(message)
         self.message = message
         self.code = code

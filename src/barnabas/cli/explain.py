@@ -6,7 +6,7 @@ import struct
 from errno import ENOSPC
 
 from barnabas.cli.escaping import printable
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.exits import Exit, Failure, sentence
 from barnabas.client.admin.errors import AdminError, item_text
 from barnabas.client.errors import (
     AuthenticationFailed,
@@ -57,7 +57,9 @@ def explain(error: Exception) -> Failure | None:
 
 def _explained(error: Exception) -> Failure | None:
     if isinstance(error, RecordTooLarge):
-        return Failure(f"{error}.", Exit.USAGE, "Raise the limit with -X max.request.size=BYTES.")
+        return Failure(
+            sentence(error), Exit.USAGE, "Raise the limit with -X max.request.size=BYTES."
+        )
     if isinstance(error, struct.error):  # while a request was written
         return Failure(
             f"A number or a name is too large for Kafka's protocol: {error}.", Exit.USAGE
@@ -66,7 +68,7 @@ def _explained(error: Exception) -> Failure | None:
         return Failure("An argument is not valid UTF-8, or the output cannot show it.", Exit.USAGE)
     if isinstance(error, AuthenticationFailed):
         return Failure(
-            f"Cannot log in: {str(error).rstrip('.')}.",
+            f"Cannot log in: {sentence(error)}",
             Exit.CANNOT_CONNECT,
             "Give the client's security settings with --command-config FILE or -X NAME=VALUE.",
         )
@@ -92,7 +94,7 @@ def _explained(error: Exception) -> Failure | None:
     if isinstance(error, KafkaError):
         return _refused(error)
     if isinstance(error, ClientError):
-        return Failure(f"{error}.", Exit.FAILED)
+        return Failure(sentence(error), Exit.FAILED)
     if isinstance(error, OSError) and error.errno == ENOSPC:
         return Failure("Cannot write the output: no space is left there.", Exit.FAILED)
     return None

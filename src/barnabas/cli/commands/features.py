@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.exits import Exit, Failure, sentence
 from barnabas.cli.options import bootstrap_option, examples, output_option, parse_pairs
 from barnabas.cli.output import emit, note, table
 from barnabas.cli.session import with_admin
@@ -49,7 +49,7 @@ def _level(name: str, text: str) -> int:
         try:
             return release_level(text)
         except ValueError as error:
-            raise Failure(f"{error}.", Exit.USAGE) from None
+            raise Failure(sentence(error), Exit.USAGE) from None
     if not text.isascii() or not text.isdigit() or int(text) > MAX_LEVEL:
         raise Failure(f"{name}={text}: the level is no number.", Exit.USAGE)
     return int(text)

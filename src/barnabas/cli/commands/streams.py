@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import click
 
-from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.exits import Exit, Failure, sentence
 from barnabas.cli.explain import explain, says
 from barnabas.cli.options import (
     BOOTSTRAP_SERVERS,
@@ -71,7 +71,7 @@ def run(program: str, bootstrap: str, **options: object) -> None:
         else:
             found = KafkaStreams(found, config)
     except (ValueError, StreamsError) as error:
-        raise Failure(f"{str(error).rstrip('.')}.", Exit.USAGE) from None
+        raise Failure(sentence(error), Exit.USAGE) from None
     try:
         found.run()
     except StreamsError as error:
