@@ -91,15 +91,21 @@ def test_a_former_leader_cuts_off_what_nobody_else_has():
         assert hosted(cluster, 1, "t", lambda each: each.log.bases) == [0, 1]
 
 
-def test_a_producer_leaves_a_cut_off_node_that_goes_on_saying_that_it_leads():
+def test_clients_leave_a_cut_off_node_that_goes_on_saying_that_it_leads():
     config = {"broker.session.timeout.ms": 2_000, "broker.heartbeat.interval.ms": 200}
     with Cluster(3, config, controllers=1) as cluster:
         create(cluster, "t", [1, 2, 3])
         settings = {"bootstrap_servers": cluster.bootstrap_servers, "request_timeout_ms": 1_500}
-        with Producer(delivery_timeout_ms=30_000, **settings) as producer:
+        with (
+            Producer(delivery_timeout_ms=30_000, **settings) as producer,
+            Consumer(**settings) as consumer,
+        ):
             producer.send("t", b"before").result()
+            consumer.assign({("t", 0): 0})
+            assert [each.value for each in consumer.get_many(timeout_ms=30_000)] == [b"before"]
             cluster.isolate(1)
             assert producer.send("t", b"meanwhile").result().offset == 1
+            assert [each.value for each in consumer.get_many(timeout_ms=30_000)] == [b"meanwhile"]
         cluster.heal()
 
 

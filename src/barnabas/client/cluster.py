@@ -243,8 +243,8 @@ class Cluster:
         return response
 
     def suspect(self, node: int) -> None:
-        """A leader could not complete a write. It may be cut off from the cluster, and not know that
-        it leads no more: the next refresh asks another node."""
+        """A leader could not complete a write, or has no records. It may be cut off from the cluster,
+        and not know that it leads no more: the next refresh asks another node."""
         self._suspect = node
 
     async def _metadata_source(self) -> Connection:

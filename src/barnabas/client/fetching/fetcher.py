@@ -74,6 +74,7 @@ class Fetcher:
         self._news = asyncio.Event()
         self._notify = self._news.set if on_news is None else on_news
         self._sessions: dict[int, FetchSession] = {}
+        self._last_records_ms: dict[int, int] = {}
         self._spares = Spares()
         self._spares_end: Timer | None = None
         self._next: Timer | None = None
@@ -317,12 +318,24 @@ class Fetcher:
                 self._unreachable(node, asked, "nothing was said about some partitions")
             return
         self._busy.discard(node)
+        self._check_leader(node, asked, any(data.records for data in told.values()))
         trouble = self._take(asked, told)
         if trouble:
             self._cluster.troubles.again(_fetch_from(node), trouble)
         else:
             self._cluster.troubles.over(_fetch_from(node))
         self._notify()
+
+    def _check_leader(self, node: int, asked: Asked, had_records: bool) -> None:
+        """A leader that is cut off from its cluster looks idle: now and then, ask another node who leads."""
+        cluster, now = self._cluster, self._clock.monotonic_ms()
+        idle_ms = now - self._last_records_ms.setdefault(node, now)
+        if had_records:
+            self._last_records_ms[node] = now
+        elif idle_ms >= cluster.config.request_timeout_ms and len(cluster.metadata.nodes) > 1:
+            self._last_records_ms[node] = now
+            cluster.suspect(node)
+            self.core.stale_topics.update(name[0] for name in asked)
 
     def _free_spares(self) -> None:
         if self._spares_end is not None:
