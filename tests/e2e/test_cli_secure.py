@@ -14,6 +14,10 @@ from barnabas import sync
 from barnabas.admin import AclBinding, AclResourceType, NewTopic, Operation
 from barnabas.cli.doctor.findings import Level
 from barnabas.cli.doctor.security import judge_security
+from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.main import run
+from barnabas.cli.properties_file import load_properties
+from barnabas.cli.secure import secured
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.host.certificates import issue
@@ -26,6 +30,8 @@ def test_secure_in_one_command(tmp_path):
     data = tmp_path / "data"
     started = Node(data, "--secure")
     assert started.stop() == 0
+    with (data / "security.properties").open("a") as passwords:
+        passwords.write('admin.password=a"b\\\\c\n')
     started = Node(data)  # it stays secure
     try:
         barnabas, file = Shell(started.address), started.facts["client_config"]
@@ -42,6 +48,7 @@ def test_secure_in_one_command(tmp_path):
             "-X",
             "sasl.password=é",
         )
+        barnabas("topics", "list", *admin, "-X", 'sasl.password=a"b\\c')
         barnabas("users", "set", "alice", *admin, stdin="\ufeffé\r\n".encode())
         assert [each["user"] for each in barnabas.json("users", "list", *admin)] == ["alice"] * 2
         assert "AUTHORIZATION_FAILED" in barnabas.fail("topics", "create", "shop.a", *alice)[1]
@@ -70,6 +77,56 @@ def test_secure_in_one_command(tmp_path):
         assert "wrong user name or password" in barnabas.fail("topics", "list", *alice)[1]
     finally:
         assert started.stop() == 0
+
+
+def test_secure_does_not_replace_security_settings(tmp_path):
+    own = "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT"
+    properties = default_properties(str(tmp_path)) | dict([own.split("=")])
+    with pytest.raises(Failure, match="--secure would replace"):
+        secured(properties, tmp_path)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_secured_directory_says_which_settings_it_replaces(tmp_path, caplog):
+    first = secured(default_properties(str(tmp_path)), tmp_path)
+    assert (secured(first, tmp_path), caplog.text) == (first, "")
+    secured(first | {"ssl.keystore.location": "own.p12"}, tmp_path)
+    assert caplog.text.endswith("replaces ssl.keystore.location\n")
+    (tmp_path / "ca.key").unlink()
+    with pytest.raises(Failure, match=r"ca\.key: No such file"):
+        secured(first, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("words", "sentence"),
+    [
+        ("--user a --topic t --host localhost", "is no IP address"),
+        ("--user a --topic t --host 127.0.0.0/8", "is no IP address"),
+        ("--user user:a --topic t", "Write User:a"),
+        ("--user a --topic shop.*", "matches no topic"),
+        ("--user a --topic * --prefix", "matches no topic"),
+    ],
+)
+def test_an_acl_that_can_never_match_is_refused(capsys, words, sentence):
+    words = f"acls add -b 127.0.0.1:1 --deny --operation write {words}"
+    assert run(words.split()) == Exit.USAGE
+    assert sentence in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_a_pasted_key_is_read_and_never_printed(tmp_path, caplog, end):
+    text = (
+        f"ssl.key.pem={CA.key}ssl.ca.pem=\n{CA.certificate}{CA.certificate}topics=\n"
+        f"sasl.password=first\nS3cret\n#ssl.keystore.key={CA.key}acks=all\n"
+    )
+    (tmp_path / "client").write_bytes(text.replace("\n", end).encode())
+    found = load_properties(str(tmp_path / "client"))
+    assert found.pop("ssl.key.pem").split() == CA.key.split()
+    assert found.pop("ssl.ca.pem").split() == CA.certificate.split() * 2
+    assert found == {"topics": "", "sasl.password": "first", "acks": "all"}
+    line = text.split("\n").index("S3cret") + 1
+    assert f"line {line} is not NAME=VALUE and is ignored, as are 1 more" in caplog.text
+    assert "S3cret" not in caplog.text
 
 
 def test_format_adds_the_first_users(tmp_path):

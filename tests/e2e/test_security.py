@@ -44,6 +44,9 @@ NODE = issue(CA, "node", ["127.0.0.1"])
 PASSWORD = "s3cret ²,=pass"
 USERS = f'PlainLoginModule required user_admin="{PASSWORD}" user_alice="{PASSWORD}";'
 SIGNER = rsa.generate_private_key(65537, 2048)
+RSA_KEY = SIGNER.private_bytes(
+    serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+).decode()
 
 
 def node(protocol, **more):
@@ -185,9 +188,45 @@ def test_a_wrong_setting_fails_at_once_with_its_cause(secured, caplog, change, c
     assert PASSWORD not in caplog.text + str(raised.value)
 
 
-def test_a_client_without_a_login_is_told_that_it_needs_one(secured):
+def test_a_client_without_a_login_is_told_that_it_needs_one(secured, caplog):
     with pytest.raises(AuthenticationFailed, match=r"needs a login.*SCRAM-SHA-256"):
         round_trip(client(secured, security_protocol="SSL"), "t", [b"x"])
+    assert "a request came before the login" in caplog.text
+    assert "is not among" not in caplog.text
+
+
+def test_a_tls_client_is_told_that_the_port_may_have_none():
+    with Broker() as broker, pytest.raises(ClientError, match="a port without TLS") as raised:
+        connect(client(broker))
+    assert str(raised.value).count("127.0.0.1") == 1
+
+
+def test_a_node_warns_of_what_keeps_every_client_out(caplog):
+    old = issue(CA, "node", ["127.0.0.1"], days=0)
+    settings = node(
+        "SASL_SSL",
+        ssl_keystore_key=old.key,
+        ssl_keystore_certificate_chain=old.certificate,
+        sasl_enabled_mechanisms="SCRAM-SHA-512",
+    )
+    with Broker(settings) as broker:
+        assert "the certificate CN=node has expired" in caplog.text
+        assert "there is no SCRAM user" in caplog.text
+        with pytest.raises(AuthenticationFailed, match="has expired; renew it"):
+            until(lambda: connect(client(broker, sasl_mechanism="SCRAM-SHA-512")))
+
+
+@pytest.mark.parametrize(
+    ("change", "sentence"),
+    [
+        ({"listener_name_controler_ssl_client_auth": "required"}, "no listener has this name"),
+        ({"listener_name_CONTROLLER_ssl_client_auth": "required"}, "in lower case"),
+        ({"super_users": "User:a,User:CN=b"}, "not commas"),
+    ],
+)
+def test_a_setting_that_protects_nothing_gets_a_warning(change, sentence):
+    with pytest.warns(UserWarning, match=sentence):
+        Broker(node("SSL", **change))
 
 
 @pytest.mark.effect_of(
@@ -385,6 +424,7 @@ def test_before_its_login_a_peer_gets_little(monkeypatch, caplog):
             "keystore /nowhere.p12 cannot be used: No such file",
         ),
         ({"ssl_keystore_key": issue(CA, "x").key}, "does not belong to the certificate"),
+        ({"ssl_keystore_key": RSA_KEY}, "does not belong to the certificate"),
         ({"super_users": "admin"}, "as in User:admin"),
     ],
 )

@@ -8,9 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from barnabas.cli.exits import Exit, Failure
-from barnabas.cli.properties_file import read_text, warn_of_quotes
-from barnabas.config import properties
-from barnabas.config.values import ConfigError
+from barnabas.cli.properties_file import parse_properties, read_text
 from barnabas.connect.config import as_text
 
 STATES = ("RUNNING", "PAUSED", "STOPPED")
@@ -35,9 +33,8 @@ def read_documents(path: str) -> list[dict[str, Any]]:
         elif suffix == ".json" or text.lstrip().startswith(("{", "[")):
             found = [json.loads(text, parse_float=str, parse_int=str)]
         else:
-            found = [properties.load(text)]
-            warn_of_quotes(path, found[0])
-    except (ValueError, ConfigError, RecursionError) as error:
+            found = [parse_properties(path, text, Exit.USAGE)]
+    except (ValueError, RecursionError) as error:
         raise Failure(f"{path} can't be read: {error}", Exit.USAGE) from None
     documents = [each for one in found for each in (one if isinstance(one, list) else [one])]
     if not documents or not all(isinstance(each, dict) for each in documents):

@@ -87,7 +87,7 @@ def serve(
         _check(connectors, config, plugins)
         run(lambda stop: _until(stop, _work(config, plugins, connectors, options)))
     except ConnectError as error:
-        raise Failure(config.secrets.redact(f"{error}."), Exit.CANNOT_START) from None
+        raise Failure(config.secrets.redact(sentence(error)), Exit.CANNOT_START) from None
 
 
 def _check(connectors: Sequence[ConnectorFile], config: WorkerConfig, plugins: Plugins) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
@@ -52,8 +53,6 @@ def given_settings() -> GivenSettings:
 
 
 def _keep_flags(_context: click.Context, _option: click.Parameter, pairs: tuple[str, ...]) -> None:
-    if not all("=" in pair for pair in pairs):  # not shown: it may be a password
-        raise Failure("-X takes NAME=VALUE.", Exit.USAGE)
     given_settings().flags.update(parse_pairs(pairs, "-X"))
 
 
@@ -157,6 +156,9 @@ def parse_pairs(pairs: Iterable[str], option: str) -> dict[str, str]:
     for pair in pairs:
         key, equals, value = pair.partition("=")
         if not equals or not key.strip():
-            raise Failure(f"{option} takes KEY=VALUE, not {pair!r}.", Exit.USAGE)
+            # Only what is clearly a name is shown: the rest may be a password.
+            name = re.match(r"[a-z]+([._][a-z]+)+", pair)
+            which = f", and {name[0]} has no =" if name else ""
+            raise Failure(f"{option} takes KEY=VALUE{which}.", Exit.USAGE)
         found[key.strip()] = value
     return found

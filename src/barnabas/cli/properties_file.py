@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Mapping
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.serialization.text import TextError, decode_text
 
 MAX_FILE_BYTES = 64 * 1024 * 1024
+
+log = logging.getLogger("barnabas.cli")
 
 
 def read_text(path: str, code: Exit = Exit.USAGE, fallback: str | None = None) -> str:
@@ -32,20 +33,26 @@ def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]
 
     A file that is not valid UTF-8 is read as Latin-1, which is what Java does with all of them.
     """
-    from barnabas.config.properties import load
+    return parse_properties(path, read_text(path, code, "latin-1"), code)
+
+
+def parse_properties(path: str, text: str, code: Exit) -> dict[str, str]:
+    """The same for the text of such a file. Warns of lines that are most likely mistakes."""
+    from barnabas.config.properties import load_handwritten
     from barnabas.config.values import ConfigError
 
     try:
-        found = load(read_text(path, code, "latin-1"))
+        found, strays = load_handwritten(text)
     except ConfigError as error:
         raise Failure(f"{path}: {error}", code) from None
-    warn_of_quotes(path, found)
-    return found
-
-
-def warn_of_quotes(path: str, found: Mapping[str, str]) -> None:
-    """A .properties file has no quoting, so a value in quotes is most likely a mistake."""
+    if strays:
+        log.warning(
+            "%s: line %d is not NAME=VALUE and is ignored%s; to continue a value, end its line with \\",
+            path,
+            strays[0],
+            f", as are {len(strays) - 1} more" if strays[1:] else "",
+        )
     for name, value in found.items():
-        if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):
-            log = logging.getLogger("barnabas.cli")
+        if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):  # the format has no quoting
             log.warning("%s: the quotes are part of the value of %r; remove them", path, name)
+    return found

@@ -6,13 +6,16 @@ without. They are plain files, because a log directory may hold no foreign folde
 
 from __future__ import annotations
 
+import logging
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.properties_file import load_properties
+from barnabas.security.jaas import quote
 
 if TYPE_CHECKING:
     from barnabas.config.broker import BrokerConfig
@@ -21,6 +24,8 @@ SERVER_FILE: Final = "security.properties"
 ADMIN_FILE: Final = "admin.properties"
 _MODULE: Final = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 _NODE: Final = "node"
+
+log = logging.getLogger("barnabas.cli")
 
 
 def is_secured(folder: Path) -> bool:
@@ -40,14 +45,17 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
     result = dict(properties)
     try:
         config = BrokerConfig.from_properties(properties)
+        _check_unsecured(config, folder)
         passwords = _passwords(folder)
         _renew_certificate(folder, config)
     except ConfigError as error:
         raise Failure(
             "\n".join(["The node can't start.", *error.errors]), Exit.CANNOT_START
         ) from None
-    except (OSError, ValueError, KeyError) as error:
-        reason = getattr(error, "strerror", None) or "one of them is damaged"
+    except (OSError, ValueError) as error:
+        reason = "one of them is damaged"
+        if isinstance(error, OSError):
+            reason = f"{os.path.basename(error.filename or '')}: {error.strerror}"
         raise Failure(
             f"Cannot use the security files in {folder}: {reason}.", Exit.CANNOT_START
         ) from None
@@ -66,7 +74,7 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
         controllers, "SSL"
     )
     inter_broker = config.inter_broker_listener_name
-    users = " ".join(f'user_{user}="{password}"' for user, password in passwords.items())
+    users = " ".join(f"user_{user}={quote(password)}" for user, password in passwords.items())
     result.pop("security.inter.broker.protocol", None)
     for name in brokers:
         result[f"listener.name.{name.lower()}.plain.sasl.jaas.config"] = (
@@ -75,7 +83,7 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
     for name in controllers:
         result[f"listener.name.{name.lower()}.ssl.client.auth"] = "required"
     supers = [*super_users(config), "User:admin", f"User:{_NODE}", f"User:CN={_NODE}"]
-    return result | {
+    result |= {
         "listener.security.protocol.map": ",".join(f"{n}:{p}" for n, p in protocols.items()),
         "inter.broker.listener.name": inter_broker
         if inter_broker in brokers
@@ -89,6 +97,33 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
         "authorizer.class.name": STANDARD_AUTHORIZER,
         "super.users": ";".join(dict.fromkeys(supers)),
     }
+    _warn_of_replaced(properties, result, folder)
+    return result
+
+
+def _check_unsecured(config: BrokerConfig, folder: Path) -> None:
+    """The first `--secure` must not replace a setup that was made by hand."""
+    own = next((each for each in config.listeners if each.protocol != "PLAINTEXT"), None)
+    if own is not None and not is_secured(folder):
+        raise Failure(
+            f"Listener {own.name} has {own.protocol} already, which --secure would replace.",
+            Exit.USAGE,
+            "Leave out --secure, or the security settings.",
+        )
+
+
+def _warn_of_replaced(given: Mapping[str, str], used: Mapping[str, str], folder: Path) -> None:
+    replaced = [
+        name
+        for name, value in given.items()
+        if re.search(r"(^|\.)(ssl|sasl)\.", name)
+        and value != used[name]
+        and f"user_{_NODE}=" not in value  # from an earlier `cluster up`
+    ]
+    if replaced:
+        log.warning(
+            "%s turns on --secure, which replaces %s", folder / SERVER_FILE, ", ".join(replaced)
+        )
 
 
 def write_admin_file(folder: Path, bootstrap: str) -> Path:
@@ -118,7 +153,7 @@ def write_private(path: Path, text: str, mode: int = 0o600) -> None:
 
 
 def _login(user: str, passwords: Mapping[str, str]) -> str:
-    return f'{_MODULE} username="{user}" password="{passwords[user]}"'
+    return f'{_MODULE} username="{user}" password={quote(passwords[user])}'
 
 
 def _passwords(folder: Path) -> dict[str, str]:
@@ -134,6 +169,9 @@ def _passwords(folder: Path) -> dict[str, str]:
         lines = [f"{user}.password={HostRandom().bytes(18).hex()}\n" for user in users]
         write_private(folder / SERVER_FILE, "".join(lines))
     stored = load_properties(str(folder / SERVER_FILE))
+    for user in users:
+        if not stored.get(f"{user}.password"):
+            raise Failure(f"{folder / SERVER_FILE} needs {user}.password.", Exit.CANNOT_START)
     return {user: stored[f"{user}.password"] for user in users}
 
 

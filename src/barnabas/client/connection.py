@@ -137,7 +137,14 @@ class Connection:
             # Also names and ports that no resolver takes, and an interpreter that is ending.
             self.close()
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-            raise CannotConnect(f"{host}:{port}: {reason}") from error
+            if not reason.startswith(f"{host}:{port}"):
+                reason = f"{host}:{port}: {reason}"
+            if config.security.tls and self._peer_closed and self.peer_certificate is None:
+                reason += (
+                    " during the TLS handshake; a port without TLS needs "
+                    "security.protocol=PLAINTEXT or SASL_PLAINTEXT"
+                )
+            raise CannotConnect(reason) from error
         except BaseException:  # cancelled
             self.close()
             raise
@@ -437,10 +444,7 @@ class Connection:
     def eof_received(self) -> None:
         """The node sends no more."""
         self._peer_closed = self._error is None
-        hint = (
-            " (is it a TLS listener?)" if self._config.security.tls and not self._responses else ""
-        )
-        self._fail(ConnectionLost(f"{self.host}:{self.port} closed the connection{hint}"))
+        self._fail(ConnectionLost(f"{self.host}:{self.port} closed the connection"))
 
     def connection_lost(self, error: BaseException | None) -> None:
         """The socket is gone."""

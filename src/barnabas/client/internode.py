@@ -23,6 +23,8 @@ Response = TypeVar("Response", bound=Message)
 #: Shorter than a client's: a node that is back must be found within a fraction of a failover.
 RECONNECT_MS: Final = 20
 RECONNECT_MAX_MS: Final = 250
+#: The other node logs each login that it refuses.
+REFUSED_LOGIN_MAX_MS: Final = 5_000
 PROBE_INTERVAL_MS: Final = 25
 PROBE_TIMEOUT_S: Final = 1.0
 
@@ -126,8 +128,10 @@ class Peer:
             await ports.clock.sleep(left_ms)
         try:
             connection = await self._connector.open(self.listener, *self.address, self._purpose)
-        except CannotConnect:
-            pause = backoff_ms(self._failures, RECONNECT_MS, RECONNECT_MAX_MS, ports.random.below)
+        except CannotConnect as error:
+            refused = isinstance(error.__cause__, AuthenticationFailed)
+            most_ms = REFUSED_LOGIN_MAX_MS if refused else RECONNECT_MAX_MS
+            pause = backoff_ms(self._failures, RECONNECT_MS, most_ms, ports.random.below)
             self._failures += 1
             self._not_before_ms = ports.clock.monotonic_ms() + pause
             raise

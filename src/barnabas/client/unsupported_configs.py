@@ -58,7 +58,7 @@ ADMIN: Final[UnsupportedConfigs] = {
         _names("sasl.oauthbearer.assertion", "file private.key.file"),
         AcceptedValues((), "the jwt-bearer grant is not supported: get the token in oauth_cb"),
     ),
-    # Cloud providers hand out one file for all kinds of clients.
+    # As `PROVIDERS_FILE`, but also as keyword arguments.
     "acks": None,
     "session.timeout.ms": None,
     "bootstrap.controllers": AcceptedValues(
@@ -109,6 +109,18 @@ CONSUMER: Final[UnsupportedConfigs] = {
     "share.acknowledgement.mode": None,  # only consumers of share groups look at these two
     "share.acquire.mode": None,
 }
+
+
+PROVIDERS_FILE: Final = (
+    _names("basic.auth", "credentials.source user.info")
+    | _names("schema.registry", "url basic.auth.credentials.source basic.auth.user.info")
+    | _names("compression", "type codec")
+    | _names("max", "request.size poll.interval.ms")
+    | {"partitioner", "linger.ms", "retries", "enable.idempotence", "delivery.timeout.ms"}
+    | {"heartbeat.interval.ms"}
+)
+"""Cloud providers hand out one file for all kinds of clients, and for the schema registry. In a dict, a
+client ignores those of these settings that it does not have."""
 
 
 def settled(given: Mapping[str, object], elsewhere: UnsupportedConfigs) -> dict[str, object]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
@@ -97,6 +98,17 @@ def problems(config: BrokerConfig) -> Iterator[str]:
         "false",
     ):
         yield "allow.everyone.if.no.acl.found must be true or false."
+
+
+def suspicions(config: BrokerConfig) -> Iterator[str]:
+    """A sentence for each setting that is valid, but most likely protects less than it should."""
+    prefixes = tuple(f"listener.name.{name.lower()}." for name in config.protocols)
+    for name in config.originals:
+        if name.startswith("listener.name.") and not name.startswith(prefixes):
+            own = " or ".join(each.name.lower() for each in config.listeners)
+            yield f"{name} is ignored: no listener has this name. Write {own}, in lower case."
+    if any(re.search(r",\s*User:", name) for name in super_users(config)):
+        yield "super.users: semicolons separate users, not commas."
 
 
 def _check(config: BrokerConfig, listener: str) -> None:

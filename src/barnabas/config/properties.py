@@ -8,6 +8,7 @@ other escaped character is itself. Of a key that is there twice, the last value 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from .values import ConfigError
@@ -15,6 +16,9 @@ from .values import ConfigError
 _BLANKS = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _HEX = frozenset("0123456789abcdefABCDEF")
+_PEM_BLOCK = r"\s{0,80}-----BEGIN [A-Z0-9 ]+-----[A-Za-z0-9+/=\s]+-----END [A-Z0-9 ]+-----"
+#: One word, or a line of base64: the rest of a password or key, rather than a setting.
+_STRAY = r"[^\s.=:]+\s*|(?![a-z]+=)[A-Za-z0-9+/]+=+\s*|[A-Za-z0-9+/]{40}.*"
 
 
 def load(text: str) -> dict[str, str]:
@@ -24,10 +28,28 @@ def load(text: str) -> dict[str, str]:
         ConfigError: an escape `\\uXXXX` is not complete.
     """
     properties: dict[str, str] = {}
-    for line in _logical_lines(text):
+    for _, line in _logical_lines(text):
         key, value = _split(line)
         properties[_unescape(key)] = _unescape(value)
     return properties
+
+
+def load_handwritten(text: str) -> tuple[dict[str, str], list[int]]:
+    """`load` for a file that a person wrote; also returns the numbers of the lines that it left out.
+
+    PEM text may be pasted as a value without backslashes. What is left out looks like the rest of a
+    secret, which a warning about an unknown name would print.
+    """
+    text = "\n".join(_natural_lines(text))
+    if "-----BEGIN " in text:
+        text = re.sub(f"(?<==)(?:{_PEM_BLOCK})+", lambda m: m[0].replace("\n", " \\\n"), text)
+    kept, strays = [], []
+    for number, line in _logical_lines(text):
+        if re.fullmatch(_STRAY, line):
+            strays.append(number)
+        else:
+            kept.append(line)
+    return load("\n".join(kept)), strays
 
 
 def _natural_lines(text: str) -> Iterator[str]:
@@ -35,10 +57,12 @@ def _natural_lines(text: str) -> Iterator[str]:
     return iter(text.replace("\r\n", "\n").replace("\r", "\n").split("\n"))
 
 
-def _logical_lines(text: str) -> Iterator[str]:
-    """Lines without comments, blank lines, leading blanks and line breaks that are escaped."""
-    begun = ""
-    for line in _natural_lines(text):
+def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Lines without comments, blank lines, leading blanks and line breaks that are escaped, each with
+    the number of the line that it begins in."""
+    begun, first = "", 0
+    for number, line in enumerate(_natural_lines(text), 1):
+        first = first if begun else number
         stripped = line.lstrip(_BLANKS)
         if not begun and (not stripped or stripped[0] in "#!"):
             continue
@@ -46,10 +70,10 @@ def _logical_lines(text: str) -> Iterator[str]:
         if slashes % 2:
             begun += stripped[:-1]
             continue
-        yield begun + stripped
+        yield first, begun + stripped
         begun = ""
     if begun:
-        yield begun
+        yield first, begun
 
 
 def _split(line: str) -> tuple[str, str]:

@@ -26,6 +26,7 @@ _CLIENT_AUTH: Final = {
     "required": ssl.CERT_REQUIRED,
 }
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
+_MISMATCHES: Final = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 
 
 def client_context(settings: TlsSettings) -> ssl.SSLContext:
@@ -241,10 +242,9 @@ def _reading(what: str, path: str) -> Iterator[None]:
         if isinstance(error, ssl.SSLError):
             reason = "it is damaged"
             if what == "key":
-                mismatch = error.reason == "KEY_VALUES_MISMATCH"
                 reason = (
-                    "it does not belong to the certificate"
-                    if mismatch
+                    "it does not belong to the certificate that comes first in the chain"
+                    if error.reason in _MISMATCHES
                     else f"{reason}, or ssl.key.password is wrong"
                 )
         shown = f" {path}" if path and "-----" not in path else ""

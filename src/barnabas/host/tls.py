@@ -236,6 +236,8 @@ def _explain(error: ssl.SSLError, *, client: bool) -> str:
             return f"the client's certificate is not accepted: {detail}"
         if "mismatch" in detail:
             return f"the broker's certificate is for another host ({detail}); connect by a name that it lists"
+        if "expired" in detail or "not yet valid" in detail:
+            return f"the broker's certificate is not accepted: {detail}; renew it, or check this machine's clock"
         return f"the broker's certificate is not accepted: {detail}; ssl.ca.location must hold the CA that signed it"
     if "CERTIFICATE_REQUIRED" in reason or "DID_NOT_RETURN_A_CERTIFICATE" in reason:
         return "the listener needs a client certificate: set ssl.keystore.location in the client"

@@ -50,6 +50,13 @@ def parse_jaas(text: str) -> JaasEntry:
     return JaasEntry(tokens[0][1].rpartition(".")[2], options)
 
 
+def quote(value: str) -> str:
+    """A value as a JAAS string holds it."""
+    for character, escape in (("\\", "\\"), ('"', '"'), ("\n", "n"), ("\r", "r")):
+        value = value.replace(character, f"\\{escape}")
+    return f'"{value}"'
+
+
 def _tokens(text: str) -> list[tuple[str, str, int]]:
     """(kind, value, position) of each word, quoted string and mark."""
     tokens, at = [], 0

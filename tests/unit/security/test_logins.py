@@ -8,6 +8,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from barnabas.client.admin.settings import admin_settings
+from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.producer.settings import producer_settings
 from barnabas.host.certificates import _builder
 from barnabas.security.errors import LoginFailed, SecurityConfigError
@@ -117,3 +119,23 @@ def test_a_providers_settings_mean_the_same_under_both_names():
     assert one.client.security.sasl.password == "hunter2"
     assert one.client.security.tls.check_hostname
     assert "hunter2" not in repr(one)
+
+
+@pytest.mark.parametrize("settings_of", [producer_settings, consumer_settings, admin_settings])
+def test_a_providers_file_serves_every_kind_of_client(settings_of):
+    pasted = {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "PLAIN",
+        "sasl.jaas.config": "PlainLoginModule required username='key' password='secret';",
+        "client.dns.lookup": "use_all_dns_ips",
+        "session.timeout.ms": "45000",
+        "acks": "all",
+        "max.request.size": "1000000",
+        "partitioner": "consistent_random",
+        "schema.registry.url": "https://registry.test",
+        "basic.auth.credentials.source": "USER_INFO",
+        "basic.auth.user.info": "key:secret",
+    }
+    assert settings_of(pasted, {}).client.security.sasl.username == "key"
+    with pytest.raises(ValueError, match="unknown setting"):
+        settings_of({}, {"schema_registry_url": "https://registry.test"})

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from enum import IntEnum
+from ipaddress import ip_address
 from typing import Any, TypeVar
 
 import click
@@ -131,6 +132,30 @@ def _filters(options: Mapping[str, Any], *, listing: bool) -> Iterator[AclBindin
                 )
 
 
+def _check_new(options: Mapping[str, Any]) -> None:
+    """Refuse an ACL that could never match, since such a deny would deny nothing."""
+    if options["host"] not in (None, "*"):
+        try:
+            ip_address(options["host"])
+        except ValueError:
+            hint = "An ACL takes one IP address or '*'; names and ranges never match."
+            raise Failure(f"--host {options['host']} is no IP address.", Exit.USAGE, hint) from None
+    for principal in _principals(options):
+        kind, _, name = principal.partition(":")
+        if kind != "User" and kind.lower() == "user":
+            raise Failure(f"{principal} matches nobody.", Exit.USAGE, f"Write User:{name}.")
+        if kind != "User":
+            note(f"warning: {kind} is taken for a type of principal; a user is User:{principal}")
+    for resource, name in _resources(options):
+        if "*" in name and (name != "*" or options["prefix"]):
+            hint = (
+                "'*' works only alone. For names that begin alike, give the beginning and --prefix."
+            )
+            if resource == _TOPIC:
+                raise Failure(f"{name} matches no topic.", Exit.USAGE, hint)
+            note(f"warning: {name} is taken literally. {hint}")
+
+
 def _show(acls: Sequence[AclBinding], output: str = "table") -> None:
     rows = [
         {
@@ -195,6 +220,7 @@ def add(bootstrap: str, **options: Any) -> None:
         raise Failure(
             "Give --user, and --topic, --group, --transactional-id or --cluster.", Exit.USAGE
         )
+    _check_new(options)
     if options["consumer"] and not options["group"]:
         note("A consumer in a group also needs --group NAME.")
     acls = []
@@ -225,7 +251,7 @@ def add(bootstrap: str, **options: Any) -> None:
 @command.command(
     epilog=examples(
         "barnabas acls remove --user alice --topic orders --operation write",
-        "barnabas acls remove --user alice --yes   # all that allows her something",
+        "barnabas acls remove --user alice --yes   # all her allow ACLs",
         "barnabas acls remove --user '*' --deny --topic '*'",
     )
 )

@@ -86,7 +86,7 @@ class LocalNode(NamedTuple):
 @click.option(
     "--secure",
     is_flag=True,
-    help="TLS, logins and ACLs. Puts a CA and an admin user into --data, for good.",
+    help="TLS, logins and ACLs. Puts a CA and an admin user into --data, which stays secured.",
 )
 @click.option(
     "--zookeeper",

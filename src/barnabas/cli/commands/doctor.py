@@ -146,4 +146,4 @@ def _print(findings: list[Finding], worst: Level, output: str, everything: bool)
             click.echo(f"         {finding.fix}")
     well = sum(finding.level is Level.OK for finding in findings)
     hint = "" if everything else " (--all lists them)"
-    click.echo(f"{'' if not shown else chr(10)}{well} of {len(findings)} checks are well{hint}.")
+    click.echo(f"{'' if not shown else chr(10)}{well} of {len(findings)} checks passed{hint}.")

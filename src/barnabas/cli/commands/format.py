@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -141,7 +142,7 @@ def command(
         voters,
         _credentials(scram, levels),
         ignore_formatted=ignore_formatted,
-        on_formatted=_tell,
+        on_formatted=partial(_tell, with_users=bool(scram)),
     )
     click.echo(f"Cluster id: {cluster_id}")
     note(f"metadata.version {release_name(levels[METADATA_VERSION])}")
@@ -232,7 +233,7 @@ def _voters(
         return standalone(config, HostRandom())
     if initial is None:
         raise Failure(
-            "Who votes is not said: controller.quorum.voters is not set.",
+            "The quorum has no voters: controller.quorum.voters is not set.",
             Exit.USAGE,
             "Give --standalone for a quorum of this node, --initial-controllers for one of several, "
             "or --no-initial-controllers to join one.",
@@ -250,6 +251,10 @@ def _voters(
     return voters
 
 
-def _tell(formatted: Formatted) -> None:
+def _tell(formatted: Formatted, *, with_users: bool) -> None:
     kind = "metadata directory" if formatted.metadata else "data directory"
     note(f"{'already formatted' if formatted.before else 'formatted'}: {kind} {formatted.path}")
+    if with_users and formatted.metadata and formatted.before:
+        note(
+            "warning: --add-scram has no effect on it; use `barnabas users set` on the running node"
+        )

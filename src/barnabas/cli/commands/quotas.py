@@ -145,6 +145,8 @@ def _number(value: float) -> str:
 def set_(pairs: tuple[str, ...], validate_only: bool, bootstrap: str, **options: Any) -> None:
     """Give an entity quotas; those that are not named stay as they are."""
     entity = _named(options)
+    if (entity.get("user") or "").startswith("User:"):
+        note("warning: quotas name a user without User:, so this one may match nobody")
     values: dict[str, float | None] = {}
     for key, text in parse_pairs(pairs, "quotas set").items():
         try:

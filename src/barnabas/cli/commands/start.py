@@ -85,7 +85,7 @@ log = logging.getLogger("barnabas.cli")
 @click.option(
     "--secure",
     is_flag=True,
-    help="TLS, logins and ACLs. Puts a CA and an admin user into the data directory, for good.",
+    help="TLS, logins and ACLs. Puts a CA and an admin user into the data directory, which stays secured.",
 )
 @click.option("--log-format", type=click.Choice(["human", "json"]), default="human")
 @click.option(
@@ -111,8 +111,8 @@ def command(
     """Start a node: broker and controller in one process, or as --config says.
 
     A single node formats an empty data directory; for a cluster see `barnabas cluster up` and
-    `barnabas format`. Ctrl-C or SIGTERM stop the node cleanly. Events go to
-    stderr, what the node tells about itself to stdout.
+    `barnabas format`. Ctrl-C or SIGTERM stop the node cleanly. The log goes to
+    stderr, and the start screen to stdout.
     """
     logs.set_up(log_format, log_level)
     options = StartOptions(
@@ -323,6 +323,10 @@ def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
     if admin_file is not None:
         at, login = "", f"\n  export BARNABAS_COMMAND_CONFIG={admin_file}"
         monitor += f"\n  security    SASL_SSL, deny by default; clients trust {folder / 'ca.pem'}"
+    elif any(each.protocol != "PLAINTEXT" for each in config.broker_listeners[:1]):
+        login = (
+            "\n  export BARNABAS_COMMAND_CONFIG=client.properties   # your TLS and SASL settings"
+        )
     if "broker" not in config.process_roles:
         return (
             f"Barnabas {__version__} is controller {config.node_id} of cluster {node.cluster_id}, "

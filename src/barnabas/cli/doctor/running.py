@@ -103,7 +103,7 @@ def judge_cluster(seen: Seen) -> Iterator[Finding]:
         address = format_address(broker.host, broker.port)
         problem = seen.unreachable.get(address)
         if problem is None:
-            yield ok("listeners", f"broker {broker.id} is told as {address}, reachable from here")
+            yield ok("listeners", f"broker {broker.id} advertises {address}, reachable from here")
         else:
             yield error(
                 "listeners",

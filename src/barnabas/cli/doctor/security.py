@@ -13,13 +13,16 @@ from barnabas.client.admin.configs import ConfigEntry
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.config.broker import BrokerConfig
-from barnabas.config.listener_security import authenticates, listener_settings
+from barnabas.config.listener_security import authenticates
 from barnabas.security.errors import SecurityConfigError
-from barnabas.security.settings import tls_settings
+from barnabas.server.security.listener_security import (
+    DAY_MS,
+    WARN_DAYS,
+    certificate_ends,
+    tls_context,
+)
 
 AREA: Final = "security"
-WARN_DAYS: Final = 30
-DAY_MS: Final = 86_400_000
 
 
 def judge_security(config: BrokerConfig, now_ms: int) -> Iterator[Finding]:
@@ -33,17 +36,13 @@ def judge_security(config: BrokerConfig, now_ms: int) -> Iterator[Finding]:
                 bool(config.get_str("authorizer.class.name")),
             )
         if listener.protocol.endswith("SSL"):
-            from barnabas.host.certificates import expiries
-            from barnabas.host.keystores import identity_pem
-            from barnabas.server.security.listener_security import tls_context
-
             try:
                 tls_context(config, listener.name)
-                chain = identity_pem(tls_settings(listener_settings(config, listener.name)))
+                ends = certificate_ends(config, listener.name)
             except SecurityConfigError as failure:
                 yield error(AREA, f"{listener}: {failure}", "A node does not start with it.")
             else:
-                for subject, end_ms in expiries(chain or ""):
+                for subject, end_ms in ends:
                     yield judge_certificate(str(listener), subject, end_ms - now_ms)
 
 

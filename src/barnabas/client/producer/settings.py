@@ -201,9 +201,10 @@ def named(
     dotted = set(names.values())
     found: dict[str, object] = {}
     for name, value in (config or {}).items():
-        if name not in dotted:
+        if name in dotted:
+            found[name] = value
+        elif name not in unsupported_configs.PROVIDERS_FILE:
             raise ValueError(_unknown(name, dotted))
-        found[name] = value
     for option, value in options.items():
         name = names.get(option, option)  # `**{"linger.ms": 5}` is as good as `linger_ms=5`
         if name not in dotted:

@@ -35,5 +35,8 @@ def handle(
     if not error:
         return response
     reason = f"mechanism {message.mechanism[:40]!r} is not among {', '.join(session.mechanisms)}"
-    session.fail_later(reason, encode_response(request, response, flexible=False))
+    # Our client asks with an empty name after its first request was refused, which is logged.
+    session.fail_later(
+        reason if message.mechanism else None, encode_response(request, response, flexible=False)
+    )
     return None

@@ -92,6 +92,8 @@ class ListenerContext:
 
     def serve(self) -> None:
         """Read requests, those of clients that came early first."""
+        if self.security is not None and not self.serving:
+            self.security.warn_of_no_users()
         self.serving = True
         early, self.when_serving = self.when_serving, []
         for begin in early:

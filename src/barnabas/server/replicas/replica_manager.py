@@ -187,11 +187,14 @@ class ReplicaManager:
             if key not in self._manager.homes and not _made_late(key[0], partition):
                 self._new[key] = topic_id
         for key in islice(self._new, AWAITED):
-            log.warning("%s-%s is in no log directory: it begins anew", *key)
+            log.warning(
+                "%s-%s is in no log directory and starts empty; that is normal if it was created while this node was down",
+                *key,
+            )
         more = len(self._new) - AWAITED
         self._work()
         if more > 0:
-            log.warning("%s more partitions are in no log directory and begin anew", more)
+            log.warning("%s more partitions are in no log directory and start empty", more)
         else:
             await self.settled()
 

@@ -145,6 +145,9 @@ class Authorization:
         if denial in self._audited or len(self._audited) >= AUDIT_LINES:
             return
         self._audited.add(denial)
-        audit.info("denied: %r from %s may not %s %s %r (%s)", *denial, API[request.api_key].name)
+        line = "denied: %r from %s may not %s %s %r (%s)"
+        if operation == Operation.CLUSTER_ACTION:
+            line += "; a node of this cluster must be in super.users"
+        audit.info(line, *denial, API[request.api_key].name)
         if len(self._audited) == AUDIT_LINES:
             audit.warning("more denials are not logged for up to %d s", AUDIT_INTERVAL_MS // 1000)

@@ -38,6 +38,9 @@ LOGIN_FRAME_BYTES: Final = 64 * 1024
 RELOAD_MS: Final = 2_000
 #: The least time between two fetches of token keys.
 JWKS_PAUSE_MS: Final = 10_000
+#: A certificate with fewer days left gets a warning.
+WARN_DAYS: Final = 30
+DAY_MS: Final = 86_400_000
 
 
 class ListenerSecurity:
@@ -67,11 +70,38 @@ class ListenerSecurity:
         """Read the stores and fetch token keys; from then on keep them fresh. Raises `ConfigError`."""
         broker = self.broker
         try:
-            self._tls = await broker.executor.run(partial(tls_context, broker.config, self.name))
+            await self._read_tls()
         except SecurityConfigError as error:
             raise ConfigError(f"Listener {self.name}: {error}") from None
         await self._read_sasl()
         broker.spawn(self._keep_fresh())
+
+    async def _read_tls(self) -> None:
+        """Use the stores if they have changed. Raises `SecurityConfigError`."""
+        run, config = self.broker.executor.run, self.broker.config
+        context = await run(partial(tls_context, config, self.name))
+        if context is None or context is self._tls:
+            return
+        ends = await run(partial(certificate_ends, config, self.name))
+        old, self._tls = self._tls, context
+        if old is not None:
+            log.info("listener %s: certificates reloaded", self.name)
+        for subject, end_ms in ends:
+            days = (end_ms - self.broker.clock.wall_ms()) // DAY_MS
+            if days < WARN_DAYS:
+                when = "has expired" if days < 0 else f"expires in {days} days"
+                log.warning("listener %s: the certificate %s %s", self.name, subject, when)
+
+    def warn_of_no_users(self) -> None:
+        """Call when the listener begins to serve."""
+        only_scram = self.mechanisms and MECHANISMS.keys() >= set(self.mechanisms)
+        is_controller = self.name in self.broker.config.controller_listener_names
+        if only_scram and not is_controller and not self.broker.image.scram.credentials:
+            log.warning(
+                "listener %s has only SCRAM, and there is no SCRAM user; add one with `barnabas users "
+                "set` on another listener, or with --add-scram when you format a new directory",
+                self.name,
+            )
 
     async def _read_sasl(self) -> None:
         config = self._config = self.broker.config
@@ -156,15 +186,13 @@ class ListenerSecurity:
             if broker.config is not self._config and not any(settings_of.problems(broker.config)):
                 await self._read_sasl()
             try:
-                context = await broker.executor.run(partial(tls_context, broker.config, self.name))
+                await self._read_tls()
             except SecurityConfigError as error:
                 if reported != str(error):
                     log.error("listener %s keeps its certificate. %s", self.name, error)
                 reported = str(error)
             else:
-                if context is not self._tls:
-                    log.info("listener %s: certificates reloaded", self.name)
-                self._tls, reported = context or self._tls, ""
+                reported = ""
             if (validator := self._validator) is not None:
                 due_ms = (
                     min(JWKS_PAUSE_MS, self._jwks_interval_ms)
@@ -173,6 +201,18 @@ class ListenerSecurity:
                 )
                 if broker.clock.monotonic_ms() >= self._jwks_fetched_ms + due_ms:
                     await self._fetch_keys(validator)
+
+
+def certificate_ends(config: BrokerConfig, listener: str) -> list[tuple[str, int]]:
+    """Subject and end (ms since the epoch) of each certificate in a TLS listener's chain. May block."""
+    from barnabas.host.certificates import expiries
+    from barnabas.host.keystores import identity_pem
+
+    chain = identity_pem(tls_settings(settings_of.listener_settings(config, listener)))
+    try:
+        return expiries(chain or "")
+    except ValueError:  # OpenSSL takes certificates that this parser refuses
+        return []
 
 
 def tls_context(config: BrokerConfig, listener: str) -> SSLContext | None:

@@ -146,8 +146,8 @@ class Session:
             self._timer = self._clock.call_later(lifetime_ms, self._connection.restrict)
         return answer, lifetime_ms
 
-    def fail_later(self, reason: str, response: bytearray | None = None) -> None:
-        """After a delay that slows down guessing: send `response`, log one line, and close."""
+    def fail_later(self, reason: str | None, response: bytearray | None = None) -> None:
+        """After a delay that slows down guessing: send `response`, log the `reason` if any, and close."""
         user = self._exchange.user[:100] if self._exchange is not None else ""
         who = f" of {user!r}" if user else ""
         line = f"login{who} on listener {self._security.name} failed: {reason}"
@@ -156,7 +156,10 @@ class Session:
         def close() -> None:
             if response is not None:
                 self._connection.send_frame(response)
-            self._connection.fail(line)
+            if reason is None:
+                self._connection.close()
+            else:
+                self._connection.fail(line)
 
         broker = self._security.broker
         broker.wait_for_peer(
