@@ -45,6 +45,7 @@ _PLACES = {
     "RetryAfter": "barnabas.client.processing.failures",
     "SerializationError": "barnabas.serialization.base",
     "Subscription": "barnabas.client.membership.protocol",
+    "load_properties": "barnabas.client.properties_file",
 }
 
 

@@ -130,6 +130,8 @@ async def _work(
             bad = sum(each.bad for each in mine)
             records = counted(sum(each.records for each in mine), "record")
             note(f"{name}: {records}{f', {bad} bad' if bad else ''}")
+    if any(each.stop_failed for each in totals.values()):
+        raise Failure("A connector did not finish its work; the reason is above.")
 
 
 async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], options: Options) -> None:

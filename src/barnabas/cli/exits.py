@@ -26,7 +26,7 @@ MEANINGS: dict[Exit, str] = {
     Exit.OK: "done",
     Exit.FAILED: "the cluster refused, or part of the work failed",
     Exit.USAGE: "the command line or its input is wrong",
-    Exit.CANNOT_CONNECT: "no node answers at the bootstrap address",
+    Exit.CANNOT_CONNECT: "no node answers at the bootstrap address, or the login failed",
     Exit.TIMED_OUT: "no answer in time; the request may have been executed",
     Exit.NOT_FOUND: "the topic, partition, group or config does not exist",
     Exit.DAMAGED: "log dump --verify found a bad byte",

@@ -15,6 +15,7 @@ from barnabas.client.errors import (
     DeliveryFailed,
     RecordTooLarge,
     RequestTimedOut,
+    is_denial,
 )
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -28,6 +29,9 @@ _NOT_FOUND = frozenset(
         ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
         ErrorCode.BROKER_ID_NOT_REGISTERED,
     }
+)
+DENIED = (
+    "A super user grants rights with `barnabas acls add`. The node's log names the missing one."
 )
 _HINTS = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "See what there is with: barnabas topics list",
@@ -70,7 +74,7 @@ def _explained(error: Exception) -> Failure | None:
         return Failure(
             f"Cannot log in: {sentence(error)}",
             Exit.CANNOT_CONNECT,
-            "Give the client's security settings with --command-config FILE or -X NAME=VALUE.",
+            "Check the security settings, which come from --command-config FILE and -X NAME=VALUE.",
         )
     if isinstance(error, CannotConnect):
         return Failure(
@@ -124,4 +128,4 @@ def _refused(error: KafkaError) -> Failure:
     code = Exit.NOT_FOUND if error.code in _NOT_FOUND else Exit.FAILED
     if error.code == ErrorCode.REQUEST_TIMED_OUT:
         code = Exit.TIMED_OUT
-    return Failure(text if text.endswith(".") else f"{text}.", code, _HINTS.get(error.code))
+    return Failure(sentence(text), code, DENIED if is_denial(error) else _HINTS.get(error.code))

@@ -18,6 +18,7 @@ from barnabas.client.errors import (
     ClientError,
     ConnectionLost,
     error_code,
+    refusal,
 )
 from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.retry_log import RetryLog
@@ -274,6 +275,7 @@ class Cluster:
 
         Raises `KafkaError`: UNKNOWN_TOPIC_OR_PARTITION at once unless `create`.
         """
+        needs = "Write (and Create, if it is new)" if create else "Read"
 
         async def attempt() -> TopicState:
             await self.refresh([name], create=create)
@@ -282,7 +284,7 @@ class Cluster:
                 raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, f"no answer about topic {name!r}")
             missing = state.error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             if state.error != ErrorCode.NONE and (create or not missing):
-                raise KafkaError(state.error, f"topic {name!r}")
+                raise refusal(state.error, f"topic {name!r}", needs)
             if not state.partitions and not missing:
                 raise KafkaError(
                     ErrorCode.LEADER_NOT_AVAILABLE, f"the node names no partition of topic {name!r}"

@@ -88,3 +88,19 @@ def only(entries: Sequence[T], what: str) -> T:
 def error_code(code: int) -> ErrorCode:
     """The named code; one that is newer than this client counts as UNKNOWN_SERVER_ERROR."""
     return _CODES.get(code, ErrorCode.UNKNOWN_SERVER_ERROR)
+
+
+def refusal(code: int, what: str, on_topic: str = "Describe") -> KafkaError:
+    """A node's error about `what`. A denial names the missing right, which is `on_topic` for a topic."""
+    named = error_code(code)
+    right = {
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED: f"{on_topic} on the topic",
+        ErrorCode.GROUP_AUTHORIZATION_FAILED: "Read on the group",
+        ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "Write on the transactional id",
+    }.get(named)
+    return KafkaError(named, what if right is None else f"{what}; the user needs {right}")
+
+
+def is_denial(error: object) -> bool:
+    """Whether it is a `KafkaError` because an ACL is missing."""
+    return isinstance(error, KafkaError) and error.code.name.endswith("AUTHORIZATION_FAILED")

@@ -116,8 +116,7 @@ PROVIDERS_FILE: Final = (
     | _names("schema.registry", "url basic.auth.credentials.source basic.auth.user.info")
     | _names("compression", "type codec")
     | _names("max", "request.size poll.interval.ms")
-    | {"partitioner", "linger.ms", "retries", "enable.idempotence", "delivery.timeout.ms"}
-    | {"heartbeat.interval.ms"}
+    | {"partitioner"}
 )
 """Cloud providers hand out one file for all kinds of clients, and for the schema registry. In a dict, a
 client ignores those of these settings that it does not have."""

@@ -21,7 +21,7 @@ from barnabas.admin import (
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.settings import admin_settings
 from barnabas.client.cluster import Cluster
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import AuthenticationFailed, ClientError
 from barnabas.console.errors import ConsoleError
 from barnabas.host import HostPorts
 from barnabas.host.clock import wall_ms
@@ -125,7 +125,9 @@ class Monitor:
             topics = await partial_results(admin.describe_topics(names, timeout_ms=_TIMEOUT_MS * 4))
         except (*CLIENT_ERRORS, TimeoutError) as error:
             reason = str(error).rstrip(".") or "no answer in time"
-            self.error = f"The cluster cannot be reached: {reason}."
+            refused = isinstance(error, AuthenticationFailed)
+            what = "The login failed" if refused else "The cluster cannot be reached"
+            self.error = f"{what}: {reason}."
         else:
             self._note_brokers(description)
             self._note_partitions(topics)

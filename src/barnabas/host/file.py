@@ -72,6 +72,12 @@ def sync_data(fd: int) -> None:
         os.fdatasync(fd)
 
 
+def read_start(path: str | os.PathLike[str], nbytes: int) -> bytes:
+    """At most the first `nbytes` of a file that a user has named. Raises `OSError`."""
+    with open(os.path.expanduser(path), "rb") as file:
+        return file.read(nbytes)
+
+
 class HostFile:
     """`ports.File` over a file descriptor.
 

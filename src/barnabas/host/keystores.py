@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
+from barnabas.host.file import read_start
 from barnabas.security import jks
 from barnabas.security.errors import SecurityConfigError
 from barnabas.security.settings import TlsSettings
@@ -225,8 +226,7 @@ def _with_key(pem: str) -> str:
 
 
 def _read(path: str) -> bytes:
-    with open(os.path.expanduser(path), "rb") as file:
-        data = file.read(MAX_STORE_BYTES + 1)
+    data = read_start(path, MAX_STORE_BYTES + 1)
     if len(data) > MAX_STORE_BYTES:
         raise SecurityConfigError(f"the file has more than {MAX_STORE_BYTES} bytes")
     return data

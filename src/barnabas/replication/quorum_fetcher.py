@@ -223,6 +223,9 @@ class QuorumFetcher:
                     "controllers' addresses, or format empty directories with that cluster's id"
                 )
             return False
+        if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            self._problems[address] = "denies this node's user, which must be in super.users"
+            return False
         if response.error_code or not response.responses or not response.responses[0].partitions:
             self._problems[address] = f"refuses the fetch with error {response.error_code}"
             return False

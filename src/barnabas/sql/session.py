@@ -16,9 +16,11 @@ import duckdb
 import pyarrow as pa
 
 from barnabas.client.admin.blocking import Admin
+from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.settings import connection_settings
 from barnabas.client.consumer.blocking import Consumer
 from barnabas.client.consumer.ranges import offsets_at, read_ranges, reader_settings
+from barnabas.client.errors import is_denial
 from barnabas.client.positions import Start, parse_start
 from barnabas.client.producer.settings import setting_name
 from barnabas.serialization.registry.any_format import AnyFormat
@@ -155,12 +157,22 @@ class Session:
         found = {}
         for name in names:
             matches = [name] if name in there else [t for t in there if t.lower() == name.lower()]
+            if not matches:
+                self._check_allowed(name)
             if len(matches) != 1:
                 near = matches or difflib.get_close_matches(name, there, 1)
                 hint = f" Did you mean {views.identifier(near[0])}?" if near else ""
                 raise UnknownTopic(f"There is no topic {name}.{hint}")
             found[matches[0]] = there[matches[0]].id
         return found
+
+    def _check_allowed(self, topic: str) -> None:
+        """A listing leaves out the topics that the user may not describe."""
+        try:
+            self._admin.describe_topics([topic])
+        except AdminError as error:
+            if is_denial(error.failures[topic]):
+                raise SqlError(f"The user needs Read on the topic {topic}.") from None
 
     def _refreshed(
         self, topic: str, topic_id: bytes, start: Start, until: Start, progress: Progress | None

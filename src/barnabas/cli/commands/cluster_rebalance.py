@@ -9,6 +9,7 @@ from typing import NamedTuple
 import click
 
 from barnabas.cli.exits import Exit, Failure
+from barnabas.cli.explain import DENIED
 from barnabas.cli.options import bootstrap_option, examples, output_option
 from barnabas.cli.output import counted, emit, note, table
 from barnabas.cli.progress import ProgressBar
@@ -20,6 +21,7 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.replicas import ElectionType
 from barnabas.client.admin.topic_pages import PartitionDescription
 from barnabas.client.cluster import Cluster
+from barnabas.client.errors import is_denial
 from barnabas.ports import Clock
 from barnabas.wire.errors import ErrorCode
 
@@ -388,8 +390,10 @@ def elect_leaders(
         if failures:
             (topic, index), first = next(iter(failures.items()))
             raise Failure(
-                f"{counted(len(failures), 'partition')} kept as before; {topic}-{index}: {first}",
-                hint="`barnabas cluster describe` shows brokers that are down or behind.",
+                f"No election for {counted(len(failures), 'partition')}; {topic}-{index}: {first}",
+                hint=DENIED
+                if is_denial(first)
+                else "`barnabas cluster describe` shows brokers that are down or behind.",
             )
 
     with_admin(bootstrap, work)

@@ -24,6 +24,7 @@ from barnabas.client.admin.progress import Failure as Cause
 from barnabas.client.admin.topic_pages import PartitionDescription, TopicDescription
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
+from barnabas.client.errors import is_denial
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.wire import uuids
@@ -174,7 +175,13 @@ def describe(names: tuple[str, ...], offsets: bool, bootstrap: str, output: str)
 async def _describe(admin: Admin, state: TopicDescription, offsets: bool) -> dict[str, Any]:
     name = state.name
     resource = ConfigResource(ResourceType.TOPIC, name)
-    configs = (await admin.describe_configs([resource]))[resource].values()
+    try:
+        configs = list((await admin.describe_configs([resource]))[resource].values())
+    except AdminError as error:
+        if not is_denial(error.failures[resource]):
+            raise
+        note(f"warning: the configs of {name} are left out; the user needs DescribeConfigs on it")
+        configs = []
     starts: dict[TopicPartition, OffsetAt] = {}
     ends: dict[TopicPartition, OffsetAt] = {}
     if offsets:

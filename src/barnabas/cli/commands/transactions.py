@@ -190,7 +190,7 @@ def hanging(
     ]
     table(columns, rows, right=columns[1:5])
     if not found:
-        note("No transaction hangs.")
+        note("No transaction hangs in the topics that this user can see.")
 
 
 async def _places(

@@ -41,6 +41,13 @@ class AclBinding:
     pattern_type: PatternType = PatternType.LITERAL
     host: str = "*"
 
+    def __str__(self) -> str:
+        kinds = (self.permission, self.operation, self.pattern_type, self.resource_type)
+        permission, operation, pattern, resource = (
+            str(getattr(each, "name", each)).lower() for each in kinds
+        )
+        return f"{permission} {self.principal} to {operation} {pattern} {resource} {self.name!r}"
+
 
 @dataclass(frozen=True, slots=True)
 class AclBindingFilter:

@@ -39,4 +39,6 @@ def item_text(item: object) -> str:
         return uuids.to_text(item) if len(item) == _UUID_BYTES else repr(item)
     if isinstance(item, tuple) and len(item) == 2 and isinstance(item[1], int):
         return f"{item[0]}-{item[1]}"
+    if isinstance(item, frozenset):  # the entity of a quota
+        return ", ".join(sorted(f"{kind} {name or '<default>'}" for kind, name in item))
     return str(item)

@@ -25,7 +25,7 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
     SubscriptionState,
 )
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import ClientError, refusal
 from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.membership.classic import ClassicMember
@@ -267,6 +267,7 @@ class Engine:
         matcher = self._matcher
         if matcher is None:
             await self.cluster.refresh(sorted({*self._topics, *watched}), create=create)
+            self._report_denied_topics()
             return
         await self.cluster.refresh(None)
         if self._matcher is not matcher:
@@ -277,6 +278,13 @@ class Engine:
             for state in states
             if not (state.internal and hidden) and matcher(state.name)
         )
+
+    def _report_denied_topics(self) -> None:
+        """The group gives a member no partitions of a topic that it may not see, and no error."""
+        for name in sorted(self._topics):
+            state = self.cluster.metadata.topics.get(name)
+            if state is not None and state.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                self.failed(refusal(state.error, f"topic {name!r}", "Read"))
 
     # -- what the member says (`member.Owner`) --
 

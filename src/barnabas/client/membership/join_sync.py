@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
-from barnabas.client.errors import error_code
+from barnabas.client.errors import error_code, refusal
 from barnabas.client.membership.events import (
     Answered,
     CommitAnswered,
@@ -27,7 +27,7 @@ from barnabas.client.membership.events import (
     Send,
 )
 from barnabas.client.membership.protocol import NO_GENERATION
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 from barnabas.wire.messages.heartbeat_request import HeartbeatRequest
 from barnabas.wire.messages.heartbeat_response import HeartbeatResponse
@@ -282,7 +282,7 @@ class JoinSyncMember(ABC):
         self._out.append(Fail(error))
 
     def _refuse(self, code: ErrorCode, what: str) -> None:
-        self._fail(KafkaError(code, f"group {self._config.group_id!r}: {what}"))
+        self._fail(refusal(code, f"group {self._config.group_id!r}: {what}"))
 
     def _joined(self, response: JoinGroupResponse, now: int) -> None:
         code = error_code(response.error_code)

@@ -14,13 +14,14 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
+from barnabas.client.errors import refusal
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges, decode, encode
 from barnabas.client.processing.dead_letters import Reason, read_reason
 from barnabas.records.record import Record
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import ErrorCode
 
 NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)|(dlq|dead[._-]?letters?)([._-].*)?")
 """What dead letter topics are called."""
@@ -149,7 +150,7 @@ class Shelf:
             codes = await self._coordinator.commit(told, _OUTSIDE, None)
             for name, code in codes.items():
                 if code != ErrorCode.NONE:
-                    raise KafkaError(code, f"{name[0]}-{name[1]}")
+                    raise refusal(code, f"{name[0]}-{name[1]}", "Read")
 
         if told:
             await self._cluster.retrying(attempt)

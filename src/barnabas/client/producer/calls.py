@@ -71,6 +71,9 @@ async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
     async def attempt() -> Identity:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
         response = await cluster.ask(request, InitProducerIdResponse)
+        if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            what = "no producer id; the user needs Write on the topic"
+            raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, what)
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(error_code(response.error_code), "no producer id")
         return identity_in(response)

@@ -9,7 +9,13 @@ from typing import Final, TypeVar
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import AlreadyCommitted, CannotConnect, ClientError, error_code, only
+from barnabas.client.errors import (
+    AlreadyCommitted,
+    CannotConnect,
+    ClientError,
+    only,
+    refusal,
+)
 from barnabas.client.offsets import GroupMetadata, Offsets, checked_offsets
 from barnabas.client.producer.calls import identity_in
 from barnabas.client.producer.core import ProducerCore
@@ -209,7 +215,7 @@ class Transactions:
 
         async def attempt(node: Connection) -> tuple[int, int]:
             answer = await node.request(request, InitProducerIdResponse)
-            _check(answer.error_code, "InitProducerId")
+            _check(answer.error_code, f"InitProducerId of {self._id!r}")
             return identity_in(answer)
 
         self._core.restart(*await self._asking(_TRANSACTION, self._id, attempt))
@@ -232,7 +238,7 @@ class Transactions:
                 if answer.error_code == ErrorCode.INVALID_TXN_STATE and state.undecided:
                     # The commit whose answer nobody has heard has come through: it is told once more.
                     answer, outcome = await ask(node, committed=True), True
-                _check(answer.error_code, "EndTxn")
+                _check(answer.error_code, f"EndTxn of {self._id!r}")
                 return answer, outcome
 
             answer, outcome = await self._asking(_TRANSACTION, self._id, attempt)
@@ -285,7 +291,7 @@ class Transactions:
         answer = await node.request(request, TxnOffsetCommitResponse, version=version)
         for topic in answer.topics:
             for part in topic.partitions:
-                _check(part.error_code, f"{topic.name}-{part.partition_index}")
+                _check(part.error_code, f"{topic.name}-{part.partition_index}", "Read")
 
     # -- coordinators --
 
@@ -326,6 +332,6 @@ class Transactions:
             raise
 
 
-def _check(code: int, what: str) -> None:
+def _check(code: int, what: str, on_topic: str = "Write") -> None:
     if code != ErrorCode.NONE:
-        raise KafkaError(error_code(code), what)
+        raise refusal(code, what, on_topic)

@@ -174,6 +174,10 @@ class BadRecords:
         """Call before every commit. Raises if any dead letter was not written, now or earlier."""
         self._collect(wait=True)
 
+    def check(self) -> None:
+        """The same without waiting for the dead letters that are on their way."""
+        self._collect(wait=False)
+
     def _collect(self, *, wait: bool) -> None:
         while self._lost is None and self._letters and (wait or self._letters[0].done()):
             self._lost = self._letters.popleft().exception()

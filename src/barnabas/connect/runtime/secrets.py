@@ -9,12 +9,15 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from barnabas.client.admin.errors import AdminError
+from barnabas.client.errors import ClientError
 from barnabas.config import properties
 from barnabas.config.values import ConfigError as PropertiesError
 from barnabas.connect.access import real_path
 from barnabas.connect.config import Setting, parsed, suggestion
 from barnabas.connect.errors import ConfigError, ConnectError, Problem
 from barnabas.serialization.text import TextError, decode_text
+from barnabas.wire.errors import KafkaError
 
 HIDDEN: Final = "[hidden]"
 MAX_FILE_BYTES: Final = 1 << 20
@@ -103,6 +106,8 @@ class Secrets:
         """An error for a status or a log: its message, and for unexpected ones the traceback."""
         if isinstance(error, ConnectError):
             return self.redact(str(error))
+        if isinstance(error, KafkaError | ClientError | AdminError):
+            return self.redact(f"{type(error).__name__}: {error}")
         trace = "".join(traceback.format_exception(error))
         return self.redact(f"{type(error).__name__}: {error}\n{trace}")[:16_000]
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from barnabas.client.consumer.running import RebalanceListener
 from barnabas.client.consumer.subscription_state import CommitRefused
+from barnabas.client.errors import is_denial
 from barnabas.connect.connector import SinkContext
 from barnabas.connect.errors import DataError
 from barnabas.connect.records import Batch, Record, TopicPartition
@@ -133,6 +134,7 @@ class SinkTask:
         config, runner = self._spec.config, self._runner
         self._existing = runner.services.list_topics(self._spec)
         self._missing = runner.counters.awaited = frozenset(config["topics"]) - set(self._existing)
+        self._check_missing_topics()
         self._set_running()
         pattern = config["topics.regex"]
         if self._missing:
@@ -142,9 +144,14 @@ class SinkTask:
             _log.warning("%s: no topic matches topics.regex yet.", self._spec.name)
 
     def _check_missing_topics(self) -> None:
+        """Raises `KafkaError` for a topic that only seems missing, because the user may not see it."""
         for topic in self._missing:
-            with suppress(KafkaError):
+            try:
                 self._consumer.partitions_for(topic)
+            except KafkaError as error:
+                if is_denial(error):
+                    raise
+            else:
                 self._missing -= {topic}
                 self._set_running()
 
@@ -192,6 +199,7 @@ class SinkTask:
             if now - self._ticked_ms >= TICK_MS and not paused:
                 self._ticked_ms = now
                 self._call(self._sink.tick)
+                self._bad.check()
                 self._show_progress()
                 self._check_missing_topics()
             self._seek()

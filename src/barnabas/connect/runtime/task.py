@@ -78,6 +78,8 @@ class Counters:
     waiting: bool = False
     """It has started, and had nothing to do when it last looked."""
     context: Context | None = None
+    stop_failed: bool = False
+    """An error came while it stopped, so its last records may not be committed."""
     awaited: frozenset[str] = frozenset()
     """A sink's topics that did not exist at its start, and of which it has no partition yet."""
 
@@ -193,6 +195,7 @@ class TaskRunner:
         who, text = f"Task {self.task_id} of {self.name}", self._describe(error)
         reason, _, details = text.partition("\n")
         if self.stopping.is_set():
+            self.counters.stop_failed = True
             _log.warning("%s did not stop cleanly: %s", who, reason)
         elif restart is None:
             _log.error("%s failed: %s", who, text)

@@ -8,17 +8,12 @@ from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.settings import connection_settings
 from barnabas.client.admin.topics import NewTopic
+from barnabas.client.errors import is_denial
 from barnabas.connect.config import Config, suggestion
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.patterns import compile_pattern
 from barnabas.connect.runtime.calls import Caller
 from barnabas.wire.errors import ErrorCode, KafkaError
-
-_TOLERATED = (
-    ErrorCode.TOPIC_ALREADY_EXISTS,
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
-)
 
 
 async def visible_topics(settings: Mapping[str, str]) -> list[str]:
@@ -48,12 +43,26 @@ async def ensure_topic(
         await admin.create_topics([NewTopic(name, partitions, factor, configs)])
     except AdminError as error:
         cause = error.failures[name]
-        if isinstance(cause, KafkaError) and cause.code in _TOLERATED:
+        if isinstance(cause, KafkaError) and cause.code == ErrorCode.TOPIC_ALREADY_EXISTS:
             return False
+        if is_denial(cause):
+            if not await _is_missing(admin, name):
+                return False
+            text = f"the topic {name} does not exist, and the user needs Create on it"
+            raise ConnectError(text) from cause
         if name in await admin.list_topics():  # some brokers check the factor first
             return False
         raise ConnectError(f"the topic {name} can't be created: {cause}") from cause
     return True
+
+
+async def _is_missing(admin: Admin, name: str) -> bool:
+    """False if the admin may not know: the client that uses the topic may be another user."""
+    try:
+        await admin.describe_topics([name])
+    except AdminError as error:
+        return getattr(error.failures[name], "code", None) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return False
 
 
 def create_topic(

@@ -56,9 +56,12 @@ class SocketServer:
 
     async def open_beside(self, name: str, handlers: Broker) -> ListenerContext:
         """One more address for clients, on any free port beside the first listener's, that no
-        configuration knows. Its handlers work with `handlers`. Raises `OSError`."""
-        host = self._broker.config.listeners[0].host
-        return await self._open(ListenerConfig(name, "PLAINTEXT", host, 0), handlers)
+        configuration knows. It has that listener's security, and its handlers work with `handlers`.
+
+        Raises `OSError`.
+        """
+        first = self._broker.config.listeners[0]
+        return await self._open(first._replace(name=name, port=0), handlers, first.name)
 
     def serve(self) -> None:
         """Read requests, from now on also of listeners that are opened later."""
@@ -147,7 +150,9 @@ class SocketServer:
             elif old != endpoint:
                 log.warning("listener %s becomes %s when the node starts again", old, endpoint)
 
-    async def _open(self, endpoint: ListenerConfig, handlers: Broker) -> ListenerContext:
+    async def _open(
+        self, endpoint: ListenerConfig, handlers: Broker, secured_as: str | None = None
+    ) -> ListenerContext:
         broker, config = self._broker, self._broker.config
         controller = endpoint.name in config.controller_listener_names
         context = ListenerContext(
@@ -172,7 +177,7 @@ class SocketServer:
         if endpoint.protocol != "PLAINTEXT":
             from barnabas.server.security.listener_security import ListenerSecurity
 
-            context.security = ListenerSecurity(broker, endpoint.name)
+            context.security = ListenerSecurity(broker, secured_as or endpoint.name)
             await context.security.load()
         context.socket = await self._network.listen(
             endpoint.host or "",
