@@ -7,11 +7,12 @@ import time
 from base64 import b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+import confluent_kafka
 import jwt
 import pytest
 
 from barnabas import sync
-from barnabas.admin import AclBinding, AclResourceType, NewTopic, Operation
+from barnabas.admin import AclBinding, AclResourceType, NewTopic, Operation, QuotaAlteration
 from barnabas.cli.doctor.findings import Level
 from barnabas.cli.doctor.security import judge_security
 from barnabas.cli.exits import Exit, Failure
@@ -21,7 +22,7 @@ from barnabas.cli.secure import secured
 from barnabas.config.broker import BrokerConfig, default_properties
 from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.host.certificates import issue
-from barnabas.testing import Cluster
+from barnabas.testing import Broker, Cluster
 from tests.e2e.node import Node, Shell, until
 from tests.e2e.test_security import CA, PASSWORD, SIGNER, USERS, client, node, round_trip, token
 
@@ -256,3 +257,28 @@ def test_the_doctor_sees_open_listeners_and_old_certificates(days, level):
     found = list(judge_security(BrokerConfig.from_properties(properties), int(time.time() * 1000)))
     assert "without a login" in found[0].text
     assert [each.level for each in found if "certificate" in each.text] == [level]
+
+
+@pytest.mark.parametrize(
+    ("host", "protocol", "warns"),
+    [("0.0.0.0", "SSL", True), ("0.0.0.0", "SASL_SSL", False), ("127.0.0.1", "SSL", False)],
+)
+def test_a_listener_beyond_loopback_without_a_login_gets_a_warning(caplog, host, protocol, warns):
+    with Broker(node(protocol, listeners=f"PLAINTEXT://{host}:0,CONTROLLER://127.0.0.1:0")):
+        assert ("without authentication" in caplog.text) == warns
+
+
+def test_a_quota_throttles_the_user_who_logged_in_and_no_other():
+    def throttle_ms(user):
+        seen = [0]
+        settings = client(broker, user) | {"throttle_cb": lambda e: seen.append(e.throttle_time)}
+        producer = confluent_kafka.Producer(settings)
+        producer.produce("t", bytes(500_000))
+        assert producer.flush(30) == 0
+        producer.poll(0)
+        return max(seen)
+
+    with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
+        broker.create_topic("t")
+        admin.alter_client_quotas([QuotaAlteration({"user": "alice"}, {"producer_byte_rate": 1e3})])
+        assert throttle_ms("alice") > throttle_ms("admin") == 0
