@@ -202,7 +202,7 @@ def test_a_tls_client_is_told_that_the_port_may_have_none():
 
 
 def test_a_node_warns_of_what_keeps_every_client_out(caplog):
-    old = issue(CA, "node", ["127.0.0.1"], days=0)
+    old = issue(CA, "node", ["127.0.0.1"], days=-1)
     settings = node(
         "SASL_SSL",
         ssl_keystore_key=old.key,
@@ -213,7 +213,7 @@ def test_a_node_warns_of_what_keeps_every_client_out(caplog):
         assert "the certificate CN=node has expired" in caplog.text
         assert "there is no SCRAM user" in caplog.text
         with pytest.raises(AuthenticationFailed, match="has expired; renew it"):
-            until(lambda: connect(client(broker, sasl_mechanism="SCRAM-SHA-512")))
+            connect(client(broker))
 
 
 @pytest.mark.parametrize(
