@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import barnabas.console
+from barnabas import load_properties
 from barnabas.host.certificates import issue, make_authority
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
@@ -153,8 +154,9 @@ def test_other_addresses_need_a_login(broker):
     assert "needs a login" in done.stderr
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("command", ["start --secure", "cluster up --nodes 1"])
+@pytest.mark.parametrize(
+    "command", ["start --secure", pytest.param("cluster up --nodes 1", marks=pytest.mark.soak)]
+)
 def test_nodes_start_and_stop_a_console(command, tmp_path):
     options = ["--data", str(tmp_path), "--port", "0", "--console", "--console-port", "0"]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
@@ -162,7 +164,17 @@ def test_nodes_start_and_stop_a_console(command, tmp_path):
         try:
             line = next(line for line in node.stdout if line.startswith("Console: "))
             api = Console(line.split()[1])
-            eventually(lambda: [each["up"] for each in api("cluster")["brokers"]] == [True])
+            login = {}
+            if "--secure" in command:
+                assert api.request("cluster")[0] == 401
+                password = load_properties(tmp_path / "security.properties")["admin.password"]
+                encoded = base64.b64encode(f"admin:{password}".encode()).decode()
+                login["Authorization"] = f"Basic {encoded}"
+
+            def brokers():
+                return api.request("cluster", headers=login)[1].get("brokers", ())
+
+            eventually(lambda: [each["up"] for each in brokers()] == [True])
         finally:
             node.terminate()
             node.communicate()

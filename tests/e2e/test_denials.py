@@ -1,5 +1,7 @@
 """A user without super rights: the documented ACLs suffice, and a missing one is named at once."""
 
+import threading
+
 import pytest
 
 from barnabas import KafkaError, load_properties, sql
@@ -149,6 +151,49 @@ def test_a_sink_fails_with_the_right_that_it_lacks(site, tmp_path):
         assert (sentence or "1 bad") in done.stderr
         assert "Traceback" not in done.stderr
         assert "does not exist" not in done.stderr
+
+
+def test_a_worker_keeps_its_own_login_in_an_administrators_shell(site, tmp_path, monkeypatch):
+    topic = site.topic(b"x")
+    (tmp_path / "out.properties").write_text(
+        f"connector.class=FileStreamSink\ntopics={topic}\nfile=out\n"
+    )
+    monkeypatch.setenv("BARNABAS_COMMAND_CONFIG", str(site.folder / "admin.properties"))
+    words = ("out.properties", "--no-rest", "--until-idle=0")
+    own = connect(tmp_path, "run", site.folder / "alice.properties", *words)
+    assert "AUTHORIZATION_FAILED" in own.stderr
+    assert connect(tmp_path, "run", *words).returncode == Exit.OK
+
+
+def test_the_doctor_looks_at_the_cluster_that_a_file_names(site, capsys):
+    site.run("admin", "doctor --all")
+    assert f"broker 1 advertises {site.broker.bootstrap_servers}" in capsys.readouterr().out
+
+
+def test_streams_outlives_a_time_of_failed_logins(tmp_path, caplog):
+    builder, seen, locked_out = StreamsBuilder(), [], threading.Event()
+
+    def process(_, value):  # its commit needs a new login
+        seen.append(value)
+        locked_out.wait(60)
+
+    builder.stream("t").foreach(process)
+    settings = node("SASL_SSL", offsets_topic_num_partitions=1)
+    jaas = "listener.name.plaintext.plain.sasl.jaas.config"
+    with Broker(settings) as broker:
+        broker.create_topic("t")
+        options = {"application_id": "a", "processing_guarantee": "exactly_once_v2"}
+        with KafkaStreams(builder.build(), client(broker), state_dir=tmp_path, **options):
+            round_trip(client(broker), "t", [b"before"])
+            until(lambda: b"before" in seen)
+            broker._overrides[jaas] = "M required user_admin=other;"
+            broker.restart()
+            locked_out.set()
+            until(lambda: "Going back to the last commit" in caplog.text)
+            broker._overrides[jaas] = settings[jaas]
+            broker.restart()
+            round_trip(client(broker), "t", [b"after"])
+            until(lambda: b"after" in seen)
 
 
 def test_a_worker_says_at_once_that_it_may_not_create_its_topics(site):

@@ -291,6 +291,24 @@ def test_sql_and_streams_take_a_token_callback(secured, tmp_path):
         until(lambda: seen == [b"1"])
 
 
+def test_the_first_login_after_a_key_rotation_succeeds(tmp_path):
+    jwks = tmp_path / "jwks.json"
+    settings = node(
+        "SASL_SSL",
+        sasl_enabled_mechanisms="OAUTHBEARER",
+        sasl_oauthbearer_jwks_endpoint_url=jwks.as_uri(),
+        sasl_oauthbearer_expected_audience="kafka",
+    )
+    with Broker(settings) as broker:
+        login = client(broker, sasl_mechanism="OAUTHBEARER") | {"oauth_cb": lambda: token("a")}
+        with pytest.raises(AuthenticationFailed, match="could not fetch the keys"):
+            connect(login)
+        key = jwt.algorithms.RSAAlgorithm.to_jwk(SIGNER.public_key(), as_dict=True)
+        for name, succeeds in (("other", False), ("one", True)):
+            jwks.write_text(json.dumps({"keys": [{**key, "kid": name}]}))
+            assert eventually_connects(login) == succeeds
+
+
 def test_describe_configs_shows_no_secret(secured):
     resource = rd.ConfigResource(rd.ResourceType.BROKER, "1")
     admin = rd.AdminClient(client(secured))

@@ -13,6 +13,8 @@ import click
 
 from barnabas.cli.exits import Exit, Failure
 from barnabas.cli.options import Command
+from barnabas.cli.properties_file import load_properties
+from barnabas.security.jaas import parse_jaas
 
 DEFAULT_PORT: Final = 8080
 
@@ -63,8 +65,13 @@ async def beside(bootstrap: str, client_config: Path | None) -> AsyncIterator[No
         return
     from barnabas.host.children import start_child
 
-    login = [] if client_config is None else ["--command-config", str(client_config)]
-    process = await start_child(["console", "-b", bootstrap, "--port", str(port), *login])
+    arguments, variables = ["console", "-b", bootstrap, "--port", str(port)], {}
+    if client_config is not None:  # it acts as the admin, so it needs the admin's password
+        arguments += ["--command-config", str(client_config)]
+        login = parse_jaas(load_properties(str(client_config))["sasl.jaas.config"]).options
+        variables["BARNABAS_CONSOLE_LOGIN"] = f"{login['username']}:{login['password']}"
+        click.echo(f"The console's login is the one in {client_config}.", err=True)
+    process = await start_child(arguments, variables)
 
     async def relay(stream: asyncio.StreamReader | None) -> None:
         assert stream is not None

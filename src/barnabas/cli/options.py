@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
@@ -31,11 +31,27 @@ class GivenSettings:
 
     file: dict[str, str] = field(default_factory=dict)
     flags: dict[str, str] = field(default_factory=dict)
+    file_from_environment: bool = False
     _warned: set[str] = field(default_factory=set)
 
     def get(self, name: str) -> str | None:
         """The value of a setting; -X wins over the file."""
         return self.flags.get(name, self.file.get(name))
+
+    def overriding(self, own: Container[str]) -> dict[str, str]:
+        """The settings to put over those of a worker or an application, which has the names `own`.
+
+        A file that only the environment names fills gaps, and none at all beside a login: else a
+        worker would run as the administrator whose shell started it.
+        """
+        file = self.file
+        if self.file_from_environment:
+            file = (
+                {}
+                if "security.protocol" in own
+                else {k: v for k, v in file.items() if k not in own}
+            )
+        return file | self.flags
 
     def warn_once(self, text: str, warn: Callable[[str], None]) -> None:
         """Warn once, however many clients the command makes."""
@@ -60,6 +76,8 @@ def _keep_file(context: click.Context, _option: click.Parameter, path: str | Non
     if path is not None and not context.resilient_parsing:
         found = load_properties(path, Exit.USAGE)
         given_settings().file.update({name: value.strip() for name, value in found.items()})
+        source = context.get_parameter_source("command_config")
+        given_settings().file_from_environment = source is click.core.ParameterSource.ENVIRONMENT
 
 
 def _bootstrap(context: click.Context, _option: click.Parameter, value: str) -> str:

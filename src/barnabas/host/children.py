@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import os
 import signal
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
 _PR_SET_PDEATHSIG = 1
 LINE_BYTES = 1 << 20
 
 
-async def start_child(arguments: Sequence[str]) -> asyncio.subprocess.Process:
-    """Run this program with `arguments`, its output in pipes.
+async def start_child(
+    arguments: Sequence[str], defaults: Mapping[str, str] | None = None
+) -> asyncio.subprocess.Process:
+    """Run this program with `arguments`, its output in pipes. `defaults` add to its environment.
 
     It is in a session of its own, so that a terminal's Ctrl-C reaches the parent alone. On Linux it
     gets SIGTERM when the parent dies.
@@ -26,11 +29,13 @@ async def start_child(arguments: Sequence[str]) -> asyncio.subprocess.Process:
         if prctl is not None:
             prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
 
+    missing = {name: value for name, value in (defaults or {}).items() if not os.environ.get(name)}
     return await asyncio.create_subprocess_exec(
         sys.executable,
         "-m",
         "barnabas",
         *arguments,
+        env={**os.environ, **missing},
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

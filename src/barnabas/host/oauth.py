@@ -27,6 +27,12 @@ _ALGORITHMS: Final = [
     *(f"{kind}{bits}" for kind in ("RS", "PS", "ES") for bits in (256, 384, 512)),
     "EdDSA",
 ]
+_CAUSES: Final = {
+    "InvalidIssuerError": "its issuer is not the node's sasl.oauthbearer.expected.issuer",
+    "InvalidAudienceError": "its audience is not in the node's sasl.oauthbearer.expected.audience",
+    "ExpiredSignatureError": "it has expired",
+    "InvalidSignatureError": "its signature is wrong",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +172,9 @@ def _fetch(
     try:
         answer = exchange(request, timeout_ms=TIMEOUT_MS, max_bytes=MAX_BYTES, context=context)
     except HttpFailed as error:
-        raise OSError(f"{parts.hostname} did not answer: {error}") from None
+        what = "key" if body is None else "token"
+        place = f"{request.host}:{request.port}"
+        raise OSError(f"the {what} endpoint at {place} did not answer: {error}") from None
     return answer.status, answer.body
 
 
@@ -207,20 +215,39 @@ class JwtValidator:
             raise OSError(f"there is no public signing key in the answer (HTTP status {status})")
         self._keys, self.stale = keys, False
 
+    def lacks_key(self, token: str) -> bool:
+        """Whether a `refresh` could help: the token is well formed, and its key is not known."""
+        import jwt
+
+        try:
+            return self._key_of(token) is None
+        except (jwt.PyJWTError, TypeError, ValueError, RecursionError):
+            return False
+
+    def _key_of(self, token: str) -> Any:
+        import jwt
+
+        key_id = jwt.get_unverified_header(token).get("kid")
+        if key_id is None and len(self._keys) == 1:
+            (key_id,) = self._keys
+        return self._keys.get(key_id)
+
     def validate(self, token: str) -> tuple[str, int]:
         """A token's subject and expiry (ms since the epoch). Raises `LoginFailed`."""
         import jwt
 
         try:
-            key_id = jwt.get_unverified_header(token).get("kid")
-            if key_id is None and len(self._keys) == 1:
-                (key_id,) = self._keys
-            if key_id not in self._keys:
+            key = self._key_of(token)
+            if key is None:
                 self.stale = True
-                raise LoginFailed("the token is signed with an unknown key")
+                raise LoginFailed(
+                    "the token is signed with an unknown key"
+                    if self._keys
+                    else "the node could not fetch the keys that tokens are checked with"
+                )
             claims = jwt.decode(
                 token,
-                self._keys[key_id],
+                key,
                 _ALGORITHMS,
                 options={"require": ["exp", "iat", self._subject_claim]},
                 audience=self._audience,
@@ -229,7 +256,8 @@ class JwtValidator:
             )
             subject, end_ms = claims[self._subject_claim], int(float(claims["exp"]) * 1000)
         except (jwt.PyJWTError, TypeError, ValueError, OverflowError, RecursionError) as error:
-            raise LoginFailed(f"the token is not valid ({type(error).__name__})") from None
+            kind = type(error).__name__
+            raise LoginFailed(f"the token is not valid: {_CAUSES.get(kind, kind)}") from None
         if not isinstance(subject, str) or not subject:
             raise LoginFailed(f"the token's claim {self._subject_claim} is no name")
         return subject, end_ms

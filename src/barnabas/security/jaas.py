@@ -18,7 +18,7 @@ _TOKEN: Final = re.compile(
 _ESCAPE: Final = re.compile(r"\\([0-3][0-7]{2}|[0-7]{1,2}|.)", re.DOTALL)
 _ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _FLAGS: Final = ("required", "requisite", "sufficient", "optional")
-_EXAMPLE: Final = 'Write it as: ...ScramLoginModule required username="alice" password="secret";'
+_EXAMPLE: Final = 'Its form is `<login module> required username="alice" password="secret";`'
 
 
 @dataclass(frozen=True, slots=True)

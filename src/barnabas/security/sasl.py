@@ -57,6 +57,16 @@ class PlainServer:
         return b""
 
 
+def parse_bearer(message: bytes) -> tuple[str, str] | None:
+    """The authorization id (may be empty) and the token in a client's OAUTHBEARER message."""
+    found = _BEARER.fullmatch(message)
+    pairs = found[2].split(b"\x01") if found else []
+    bearer = next(filter(None, map(_AUTH.fullmatch, pairs)), None)
+    if found is None or bearer is None:
+        return None
+    return (found[1] or b"").decode(errors="replace"), bearer[1].decode()
+
+
 class OAuthBearerServer:
     """`ServerExchange` for OAUTHBEARER. `validate` gives a token's subject and expiry (ms), or raises
     `LoginFailed`."""
@@ -72,17 +82,16 @@ class OAuthBearerServer:
         """Check the token. A bad one gets a status, and the login fails at the client's reply."""
         if self._failure is not None:
             raise self._failure
-        found = _BEARER.fullmatch(token)
-        pairs = found[2].split(b"\x01") if found else []
-        bearer = next(filter(None, map(_AUTH.fullmatch, pairs)), None)
-        if found is None or bearer is None:
+        found = parse_bearer(token)
+        if found is None:
             raise LoginFailed("an OAUTHBEARER message is malformed")
+        authorized, bearer = found
         try:
-            self.user, self.expires_ms = self._validate(bearer[1].decode())
+            self.user, self.expires_ms = self._validate(bearer)
         except LoginFailed as failure:
             self._failure = failure
             return b'{"status":"invalid_token"}'
-        if found[1] and found[1].decode(errors="replace") != self.user:
+        if authorized and authorized != self.user:
             raise LoginFailed("the authorization id differs from the token's subject")
         self.done = True
         return b""

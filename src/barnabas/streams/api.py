@@ -86,6 +86,11 @@ class KafkaStreams:
             *self._listeners,
         )
 
+    @property
+    def config(self) -> dict[str, object]:
+        """The settings that the constructor was given, under Kafka's names."""
+        return {**self._given, **{setting_name(n): v for n, v in self._options.items()}}
+
     def configure(self, config: Mapping[str, object]) -> None:
         """Override settings before the start, as `barnabas streams run -X` does."""
         if self._runner is not None:

@@ -61,8 +61,6 @@ def root_cause(error: BaseException) -> BaseException:
 def is_recoverable(error: BaseException) -> bool:
     """Whether going back to the last commit, with a new producer, can get past the error."""
     error = root_cause(error)
-    if isinstance(error, AuthenticationFailed):
-        return False
     if isinstance(error, KafkaError):
         return error.code.retriable or error.code in _ABORTED
     return isinstance(error, ClientError | RollbackNeeded | StorageError)

@@ -202,6 +202,12 @@ def alter(
         raise Failure(
             "Nothing to alter.", Exit.USAGE, "Give --set, --delete, --append, --subtract."
         )
+    if kind == "broker":
+        from barnabas.config.dynamic import key_of
+
+        for change in changes:  # as in Kafka, the node stores any name
+            if key_of(change.name) is None:
+                note(f"warning: {change.name} is no config of Barnabas or Apache Kafka")
     altered = {_resource(kind, name): changes}
     with_admin(
         bootstrap,

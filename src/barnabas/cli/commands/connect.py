@@ -68,10 +68,10 @@ def _worker_settings(
 ) -> dict[str, str]:
     from barnabas.cli.connect_files import flatten
 
-    settings = {"bootstrap.servers": bootstrap}
+    settings: dict[str, str] = {}
     for document in documents:
         settings |= flatten(document)
-    settings |= given_settings().file | given_settings().flags
+    settings = {"bootstrap.servers": bootstrap} | settings | given_settings().overriding(settings)
     source = click.get_current_context().get_parameter_source("bootstrap")
     if source is click.core.ParameterSource.COMMANDLINE:
         settings["bootstrap.servers"] = bootstrap

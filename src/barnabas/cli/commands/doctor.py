@@ -15,7 +15,14 @@ from barnabas.cli.doctor.security import judge_security
 from barnabas.cli.escaping import printable
 from barnabas.cli.exits import Exit
 from barnabas.cli.node_config import DEFAULT_DATA, StartOptions, node_properties
-from barnabas.cli.options import examples, output_option, parse_pairs, settings_options
+from barnabas.cli.options import (
+    BOOTSTRAP_SERVERS,
+    examples,
+    given_settings,
+    output_option,
+    parse_pairs,
+    settings_options,
+)
 from barnabas.cli.output import emit
 from barnabas.cli.properties_file import load_properties
 from barnabas.cli.session import with_cluster
@@ -49,7 +56,7 @@ _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERROR
     metavar="HOST:PORT[,...]",
     help="Look at a running cluster instead, as its clients see it.",
 )
-@click.option("--all", "everything", is_flag=True, help="Say what is well, too.")
+@click.option("--all", "everything", is_flag=True, help="Show the checks that passed, too.")
 @settings_options
 @output_option
 def command(
@@ -64,11 +71,14 @@ def command(
 
     Without --bootstrap-server it looks at this machine and at what `barnabas start` would do with
     these options: configs, listeners and what clients will be told, disks (space, file system, the
-    time a synced write takes), clock, limits, versions. With it, at a running cluster: addresses
+    time a synced write takes), clock, limits, versions. With it, or with client settings that
+    name a cluster, at a running cluster: addresses
     that clients are told and whether they are reached from here, partitions, disks, configs.
 
     Exit code 0: nothing, or notes only; 8: warnings; 9: errors.
     """
+    if not (bootstrap or config or data or overrides):
+        bootstrap = given_settings().get(BOOTSTRAP_SERVERS)
     if bootstrap is not None:
         from barnabas.cli.doctor.running import judge_cluster, look_at_cluster
 

@@ -57,14 +57,14 @@ def run(program: str, bootstrap: str, **options: object) -> None:
     from barnabas.streams import KafkaStreams, StreamsError
     from barnabas.streams.errors import cause_traceback
 
-    given = given_settings()
-    config: dict[str, object] = {**given.file, **given.flags}
+    found = load(program)
+    own = found.config if isinstance(found, KafkaStreams) else {}
+    config: dict[str, object] = dict(given_settings().overriding(own))
     options["http_listener"] = options.pop("http")
     config |= {name.replace("_", "."): v for name, v in options.items() if v is not None}
     source = click.get_current_context().get_parameter_source("bootstrap")
     if source is not click.core.ParameterSource.DEFAULT:
         config[BOOTSTRAP_SERVERS] = bootstrap
-    found = load(program)
     try:
         if isinstance(found, KafkaStreams):
             found.configure(config)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from barnabas.security.operations import Operation
+from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.controller.topic_creation import create
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_topics_request import CreateTopicsRequest
@@ -53,7 +53,9 @@ async def handle(
     mutations = broker.mutations(request, strict_from=QUOTA_ERROR_FROM)
     response = await create(broker, message, mutations.take, forwarded=request.via_broker)
     async for result in broker.slices.each(response.topics):
-        if not broker.allowed.topic(request, Operation.DESCRIBE_CONFIGS, result.name):
+        if not broker.allowed.quietly(
+            request, Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, result.name
+        ):
             result.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             result.configs = []
             result.num_partitions = -1

@@ -6,7 +6,8 @@ connection; ILLEGAL_SASL_STATE.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any
 
 from barnabas.security.errors import LoginFailed
 from barnabas.server.requests.dispatch import encode_response
@@ -17,13 +18,27 @@ from barnabas.wire.messages.sasl_authenticate_response import SaslAuthenticateRe
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.requests.request import Request
+    from barnabas.server.security.session import Session
 
 
 def handle(
     broker: Broker, request: Request, message: SaslAuthenticateRequest
-) -> SaslAuthenticateResponse | None:
-    """One step of the mechanism."""
+) -> SaslAuthenticateResponse | Coroutine[Any, Any, SaslAuthenticateResponse | None] | None:
+    """One step of the mechanism. After a key rotation it waits for the new key."""
     del broker
+    session = request.connection.session
+    if session and session.authenticating and session.lacks_key(bytes(message.auth_bytes)):
+        return _step_with_new_keys(session, request, message)
+    return _step(request, message)
+
+
+async def _step_with_new_keys(
+    session: Session, request: Request, message: SaslAuthenticateRequest
+) -> SaslAuthenticateResponse | None:
+    return _step(request, message) if await session.refresh_keys() else None
+
+
+def _step(request: Request, message: SaslAuthenticateRequest) -> SaslAuthenticateResponse | None:
     session = request.connection.session
     if session is None or not session.authenticating:
         return SaslAuthenticateResponse(

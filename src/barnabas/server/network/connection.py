@@ -181,6 +181,11 @@ class Connection:
             self._logging_in = True
             self._max_frame = first_login_bytes
 
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended."""
+        return self._closed
+
     def admit(self, principal: Principal) -> None:
         """The peer has logged in."""
         self.principal = principal

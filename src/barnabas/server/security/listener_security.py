@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -16,6 +17,7 @@ from barnabas.security.sasl import (
     OAuthBearerServer,
     PlainServer,
     ServerExchange,
+    parse_bearer,
 )
 from barnabas.security.scram import MECHANISMS, ScramCredential, ScramServer
 from barnabas.security.settings import tls_settings
@@ -36,8 +38,9 @@ log = logging.getLogger("barnabas.server")
 LOGIN_FRAME_BYTES: Final = 64 * 1024
 #: How often key stores and settings are looked at for changes.
 RELOAD_MS: Final = 2_000
-#: The least time between two fetches of token keys.
-JWKS_PAUSE_MS: Final = 10_000
+#: The least time between two fetches of token keys, and the time after which a failed one is repeated.
+JWKS_PAUSE_MS: Final = 1_000
+JWKS_RETRY_MS: Final = 10_000
 #: A certificate with fewer days left gets a warning.
 WARN_DAYS: Final = 30
 DAY_MS: Final = 86_400_000
@@ -64,6 +67,8 @@ class ListenerSecurity:
         self._tls: SSLContext | None = None
         self._validator: JwtValidator | None = None
         self._jwks_interval_ms = self._jwks_fetched_ms = 0
+        self._jwks_error = ""
+        self._next_keys: asyncio.Event | None = None
         self._closed = False
 
     async def load(self) -> None:
@@ -140,6 +145,28 @@ class ListenerSecurity:
         nonce = self.broker.ports.random.bytes(18).hex()
         return ScramServer(MECHANISMS[mechanism], self._credential, nonce, self._secret)
 
+    def lacks_key(self, message: bytes) -> bool:
+        """Whether the token in an OAUTHBEARER message is signed with a key that is not known yet."""
+        found = parse_bearer(message)
+        return bool(found and self._validator and self._validator.lacks_key(found[1]))
+
+    async def refresh_keys(self) -> None:
+        """Wait for the next fetch of token keys, which all callers share."""
+        if self._next_keys is None:
+            self._next_keys = asyncio.Event()
+            self.broker.spawn(self._fetch_keys_soon(self._next_keys))
+        await self._next_keys.wait()
+
+    async def _fetch_keys_soon(self, done: asyncio.Event) -> None:
+        clock = self.broker.clock
+        assert self._validator is not None
+        try:
+            await clock.sleep(max(0, self._jwks_fetched_ms + JWKS_PAUSE_MS - clock.monotonic_ms()))
+            await self._fetch_keys(self._validator)
+        finally:
+            self._next_keys = None
+            done.set()
+
     def max_reauth_ms(self, mechanism: str) -> int:
         """How long a login lasts; 0 without an end."""
         settings = settings_of.listener_settings(self.broker.config, self.name, mechanism)
@@ -177,7 +204,13 @@ class ListenerSecurity:
             await self.broker.executor.run(validator.refresh)
         except (OSError, ValueError) as error:
             validator.stale = True
-            log.error("listener %s: no keys from %s: %s", self.name, settings_of.JWKS_URL, error)
+            if self._jwks_error != str(error):
+                log.error(
+                    "listener %s: no keys from %s: %s", self.name, settings_of.JWKS_URL, error
+                )
+            self._jwks_error = str(error)
+        else:
+            self._jwks_error = ""
 
     async def _keep_fresh(self) -> None:
         broker, reported = self.broker, ""
@@ -195,12 +228,12 @@ class ListenerSecurity:
                 reported = ""
             if (validator := self._validator) is not None:
                 due_ms = (
-                    min(JWKS_PAUSE_MS, self._jwks_interval_ms)
+                    min(JWKS_RETRY_MS, self._jwks_interval_ms)
                     if validator.stale
                     else self._jwks_interval_ms
                 )
                 if broker.clock.monotonic_ms() >= self._jwks_fetched_ms + due_ms:
-                    await self._fetch_keys(validator)
+                    await self.refresh_keys()
 
 
 def certificate_ends(config: BrokerConfig, listener: str) -> list[tuple[str, int]]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.security.errors import LoginFailed
 from barnabas.security.principal import Principal
+from barnabas.security.sasl import OAUTHBEARER
 from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -122,6 +123,15 @@ class Session:
     def authenticating(self) -> bool:
         """Whether a handshake has begun an exchange that is not over."""
         return self._exchange is not None
+
+    def lacks_key(self, message: bytes) -> bool:
+        """Whether `step` would refuse a token only because its key is new."""
+        return self._mechanism == OAUTHBEARER and self._security.lacks_key(message)
+
+    async def refresh_keys(self) -> bool:
+        """Wait for the provider's keys; false if the connection has ended meanwhile."""
+        await self._security.refresh_keys()
+        return not self._connection.closed
 
     def step(self, token: bytes) -> tuple[bytes, int]:
         """The answer to a SASL message, and at the end the session's lifetime (ms; 0: no end).
