@@ -1,7 +1,10 @@
 """`--secure`, `barnabas users`, `barnabas acls`, and logins between the nodes of a cluster."""
 
 import json
+import socket
 import stat
+import subprocess
+import sys
 import threading
 import time
 from base64 import b64encode
@@ -11,8 +14,15 @@ import confluent_kafka
 import jwt
 import pytest
 
-from barnabas import sync
-from barnabas.admin import AclBinding, AclResourceType, NewTopic, Operation, QuotaAlteration
+from barnabas import AuthenticationFailed, sync
+from barnabas.admin import (
+    AclBinding,
+    AclResourceType,
+    NewTopic,
+    Operation,
+    QuotaAlteration,
+    ScramMechanism,
+)
 from barnabas.cli.doctor.findings import Level
 from barnabas.cli.doctor.security import judge_security
 from barnabas.cli.exits import Exit, Failure
@@ -24,7 +34,18 @@ from barnabas.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.host.certificates import issue
 from barnabas.testing import Broker, Cluster
 from tests.e2e.node import Node, Shell, until
-from tests.e2e.test_security import CA, PASSWORD, SIGNER, USERS, client, node, round_trip, token
+from tests.e2e.test_security import (
+    CA,
+    PASSWORD,
+    SIGNER,
+    USERS,
+    client,
+    connect,
+    is_closed,
+    node,
+    round_trip,
+    token,
+)
 
 
 def test_secure_in_one_command(tmp_path):
@@ -78,6 +99,35 @@ def test_secure_in_one_command(tmp_path):
         assert "wrong user name or password" in barnabas.fail("topics", "list", *alice)[1]
     finally:
         assert started.stop() == 0
+
+
+def test_a_cluster_is_secure_in_one_command(tmp_path):
+    words = f"cluster up --secure --nodes 3 --port 0 --data {tmp_path}".split()
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
+    with subprocess.Popen([sys.executable, "-m", "barnabas", *words], **pipes) as cluster:
+        try:
+            assert any("BARNABAS_COMMAND_CONFIG" in line for line in cluster.stdout)
+            assert stat.S_IMODE((tmp_path / "admin.properties").stat().st_mode) == 0o600
+            root = load_properties(str(tmp_path / "admin.properties"))
+            assert round_trip(root, "t", [b"x"]) == [b"x"]
+            with sync.Admin(root) as admin:
+                assert len(admin.describe_topics(["t"])["t"].partitions[0].replicas) == 3
+                admin.alter_user_scram_credentials({"alice": "a"}, ScramMechanism.SCRAM_SHA_512)
+            alice = root | {
+                "sasl.mechanism": "SCRAM-SHA-512",
+                "sasl.jaas.config": 'ScramLoginModule required username="alice" password="a";',
+            }
+            until(lambda: sees_no_topic(alice))
+        finally:
+            cluster.terminate()
+            cluster.communicate()
+
+
+def sees_no_topic(settings):
+    try:
+        return not connect(settings)
+    except AuthenticationFailed:  # this broker has not heard of the user yet
+        return False
 
 
 def test_secure_does_not_replace_security_settings(tmp_path):
@@ -282,3 +332,11 @@ def test_a_quota_throttles_the_user_who_logged_in_and_no_other():
         broker.create_topic("t")
         admin.alter_client_quotas([QuotaAlteration({"user": "alice"}, {"producer_byte_rate": 1e3})])
         assert throttle_ms("alice") > throttle_ms("admin") == 0
+
+
+def test_connection_limits_apply_before_the_tls_handshake(caplog):
+    with Broker(node("SASL_SSL", max_connections_per_ip=1)) as broker:
+        address = ("127.0.0.1", broker.port)
+        with socket.create_connection(address), socket.create_connection(address, 30) as second:
+            assert is_closed(second)
+    assert "max.connections.per.ip" in caplog.text

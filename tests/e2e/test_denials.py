@@ -1,5 +1,7 @@
 """A user without super rights: the documented ACLs suffice, and a missing one is named at once."""
 
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -103,7 +105,7 @@ def test_commands_say_what_is_denied(site, capsys):
     site.allow(f"--topic {topic} --operation read")
     for words, code, sentence in (
         (f"topics describe {topic}", Exit.OK, "needs DescribeConfigs"),
-        ("groups describe g", Exit.FAILED, "no right to describe 'g'"),
+        ("groups describe g", Exit.FAILED, "GROUP_AUTHORIZATION_FAILED: looking up"),
         ("quotas set --user alice producer_byte_rate=9", Exit.FAILED, "user alice"),
         (
             "acls add --user alice --topic t --operation all",
@@ -163,6 +165,25 @@ def test_a_worker_keeps_its_own_login_in_an_administrators_shell(site, tmp_path,
     own = connect(tmp_path, "run", site.folder / "alice.properties", *words)
     assert "AUTHORIZATION_FAILED" in own.stderr
     assert connect(tmp_path, "run", *words).returncode == Exit.OK
+
+
+def test_a_streams_program_keeps_its_own_login_too(site, tmp_path, monkeypatch):
+    settings = site.alice | {"application.id": "hers", "state.dir": str(tmp_path)}
+    (tmp_path / "hers.py").write_text(
+        "from barnabas.streams import KafkaStreams, StreamsBuilder\n"
+        "builder = StreamsBuilder()\n"
+        "builder.stream('not-hers').to('out')\n"
+        f"streams = KafkaStreams(builder.build(), {settings!r})\n"
+    )
+    monkeypatch.setenv("BARNABAS_COMMAND_CONFIG", str(site.folder / "admin.properties"))
+    done = subprocess.run(
+        [sys.executable, "-m", "barnabas", "streams", "run", tmp_path / "hers.py"],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert "not allowed to describe topic 'not-hers'" in done.stderr
 
 
 def test_the_doctor_looks_at_the_cluster_that_a_file_names(site, capsys):

@@ -17,8 +17,8 @@ from barnabas.client.errors import (
     CannotConnect,
     ClientError,
     ConnectionLost,
+    broker_error,
     error_code,
-    refusal,
 )
 from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.retry_log import RetryLog
@@ -284,7 +284,7 @@ class Cluster:
                 raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, f"no answer about topic {name!r}")
             missing = state.error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             if state.error != ErrorCode.NONE and (create or not missing):
-                raise refusal(state.error, f"topic {name!r}", needs)
+                raise broker_error(state.error, f"topic {name!r}", needs)
             if not state.partitions and not missing:
                 raise KafkaError(
                     ErrorCode.LEADER_NOT_AVAILABLE, f"the node names no partition of topic {name!r}"

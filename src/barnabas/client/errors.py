@@ -90,7 +90,7 @@ def error_code(code: int) -> ErrorCode:
     return _CODES.get(code, ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
-def refusal(code: int, what: str, on_topic: str = "Describe") -> KafkaError:
+def broker_error(code: int, what: str, on_topic: str = "Describe") -> KafkaError:
     """A node's error about `what`. A denial names the missing right, which is `on_topic` for a topic."""
     named = error_code(code)
     right = {

@@ -58,9 +58,6 @@ ADMIN: Final[UnsupportedConfigs] = {
         _names("sasl.oauthbearer.assertion", "file private.key.file"),
         AcceptedValues((), "the jwt-bearer grant is not supported: get the token in oauth_cb"),
     ),
-    # As `PROVIDERS_FILE`, but also as keyword arguments.
-    "acks": None,
-    "session.timeout.ms": None,
     "bootstrap.controllers": AcceptedValues(
         (), "controllers are not asked directly yet: give bootstrap.servers"
     ),
@@ -90,7 +87,7 @@ _RECORDS: Final[UnsupportedConfigs] = {
     ),
 }
 PRODUCER: Final[UnsupportedConfigs] = {
-    **{name: only for name, only in _RECORDS.items() if name != "acks"},
+    **_RECORDS,
     "metadata.max.idle.ms": None,  # what is known of a topic is small, and looked up when it is old
     "partitioner.availability.timeout.ms": AcceptedValues(
         ("0",), "is not built yet: leave it out; partitions of busy nodes get fewer records anyway"
@@ -103,7 +100,7 @@ PRODUCER: Final[UnsupportedConfigs] = {
     ),
 }
 CONSUMER: Final[UnsupportedConfigs] = {
-    **{name: only for name, only in _RECORDS.items() if name != "session.timeout.ms"},
+    **_RECORDS,
     "check.crcs": None,  # they are always checked
     "internal.throw.on.fetch.stable.offset.unsupported": None,
     "share.acknowledgement.mode": None,  # only consumers of share groups look at these two
@@ -116,7 +113,7 @@ PROVIDERS_FILE: Final = (
     | _names("schema.registry", "url basic.auth.credentials.source basic.auth.user.info")
     | _names("compression", "type codec")
     | _names("max", "request.size poll.interval.ms")
-    | {"partitioner"}
+    | {"acks", "partitioner", "session.timeout.ms"}
 )
 """Cloud providers hand out one file for all kinds of clients, and for the schema registry. In a dict, a
 client ignores those of these settings that it does not have."""

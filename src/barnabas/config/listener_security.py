@@ -100,7 +100,7 @@ def problems(config: BrokerConfig) -> Iterator[str]:
         yield "allow.everyone.if.no.acl.found must be true or false."
 
 
-def suspicions(config: BrokerConfig) -> Iterator[str]:
+def warnings(config: BrokerConfig) -> Iterator[str]:
     """A sentence for each setting that is valid, but most likely protects less than it should."""
     prefixes = tuple(f"listener.name.{name.lower()}." for name in config.protocols)
     for name in config.originals:

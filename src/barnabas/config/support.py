@@ -196,7 +196,7 @@ def check(properties: Mapping[str, str]) -> Report:
             (errors if name.startswith(own.PREFIX) else warnings).extend(_unknown(name))
     if config is not None:
         errors += listener_security.problems(config)
-        warnings += [*listener_security.suspicions(config), *_timing(config)]
+        warnings += [*listener_security.warnings(config), *_timing(config)]
     return Report(errors, warnings)
 
 

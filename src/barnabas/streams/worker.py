@@ -19,7 +19,7 @@ from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.errors import ClientError, refusal
+from barnabas.client.errors import ClientError, broker_error
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.events import CommitAnswered
 from barnabas.client.offsets import OffsetAndMetadata
@@ -355,7 +355,7 @@ class Worker:
                 if code in (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE):
                     self._coordinator.forget()
                 if code != ErrorCode.NONE:
-                    raise refusal(code, f"the offset of {topic}-{partition}", "Read")
+                    raise broker_error(code, f"the offset of {topic}-{partition}", "Read")
             return True
 
         return await self._cluster.retrying(attempt)

@@ -72,8 +72,8 @@ def command(
     Without --bootstrap-server it looks at this machine and at what `barnabas start` would do with
     these options: configs, listeners and what clients will be told, disks (space, file system, the
     time a synced write takes), clock, limits, versions. With it, or with client settings that
-    name a cluster, at a running cluster: addresses
-    that clients are told and whether they are reached from here, partitions, disks, configs.
+    name a cluster, at a running cluster: addresses that clients are told and whether they are
+    reached from here, partitions, disks, configs.
 
     Exit code 0: nothing, or notes only; 8: warnings; 9: errors.
     """

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from barnabas.client.admin.progress import Failure, K
 from barnabas.client.cluster import Cluster
-from barnabas.client.errors import ClientError, error_code, is_denial
+from barnabas.client.errors import ClientError, error_code
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
@@ -131,10 +131,8 @@ def coordinators(kind: int) -> Route[str]:
         routed: Routed[str] = Routed()
         for each in answer.coordinators:
             if each.error_code != ErrorCode.NONE:
-                error = KafkaError(error_code(each.error_code))
-                what = "no right to describe" if is_denial(error) else "no coordinator of"
-                message = each.error_message or f"{what} {each.key!r}"
-                routed.failures[each.key] = KafkaError(error.code, message)
+                what = each.error_message or f"looking up the coordinator of {each.key!r}"
+                routed.failures[each.key] = KafkaError(error_code(each.error_code), what)
             else:
                 routed.add(each.node_id, each.key)
         told = {each.key for each in answer.coordinators}

@@ -14,7 +14,7 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
     SubscriptionState,
 )
-from barnabas.client.errors import ClientError, refusal
+from barnabas.client.errors import ClientError, broker_error
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.events import CommitAnswered
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -117,7 +117,9 @@ class OffsetCommitter:
             self._coordinator.forget()
         if code in _SOON:
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, code.name)
-        raise refusal(code, ", ".join(f"{name[0]}-{name[1]}" for name in sorted(refused)), "Read")
+        raise broker_error(
+            code, ", ".join(f"{name[0]}-{name[1]}" for name in sorted(refused)), "Read"
+        )
 
     def _tell(self, code: ErrorCode, generation: int) -> None:
         if self.member is not None:

@@ -12,7 +12,7 @@ from typing import TypeVar
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
-from barnabas.client.errors import ClientError, ConnectionLost, error_code, only, refusal
+from barnabas.client.errors import ClientError, ConnectionLost, broker_error, error_code, only
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import by_topic
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -64,7 +64,7 @@ class Coordinator:
         answer = await self._cluster.ask(request, FindCoordinatorResponse)
         found = only(answer.coordinators, "FindCoordinator")
         if found.error_code:
-            raise refusal(found.error_code, f"group {self.group_id!r}")
+            raise broker_error(found.error_code, f"group {self.group_id!r}")
         if self.connection is not None and self._connection is not before:
             return self.connection  # found by another task meanwhile: keep its requests alive
         self.forget()

@@ -25,7 +25,7 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
     SubscriptionState,
 )
-from barnabas.client.errors import ClientError, refusal
+from barnabas.client.errors import ClientError, broker_error
 from barnabas.client.fetching.core import FetchedBatch, TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.membership.classic import ClassicMember
@@ -284,7 +284,7 @@ class Engine:
         for name in sorted(self._topics):
             state = self.cluster.metadata.topics.get(name)
             if state is not None and state.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                self.failed(refusal(state.error, f"topic {name!r}", "Read"))
+                self.failed(broker_error(state.error, f"topic {name!r}", "Read"))
 
     # -- what the member says (`member.Owner`) --
 

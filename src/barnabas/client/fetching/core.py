@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from barnabas.client.config import FetchConfig
-from barnabas.client.errors import ClientError, error_code, refusal
+from barnabas.client.errors import ClientError, broker_error, error_code
 from barnabas.records.batch import HEADER_SIZE, BatchHeader, crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_payload, read_records
@@ -337,7 +337,7 @@ class FetchCore:
             self.stale_topics.add(name[0])
         if not code.retriable:
             self._failures.append(
-                refusal(code, f"{name[0]}-{name[1]} at offset {state.position}", "Read")
+                broker_error(code, f"{name[0]}-{name[1]} at offset {state.position}", "Read")
             )
 
     def fails(self, error: Exception) -> None:

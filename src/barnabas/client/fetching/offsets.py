@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from barnabas.client.cluster import Cluster
-from barnabas.client.errors import ClientError, refusal
+from barnabas.client.errors import ClientError, broker_error
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.list_offsets_request import (
@@ -127,5 +127,5 @@ def offsets_of(answer: ListOffsetsResponse) -> dict[TopicPartition, OffsetAt | K
             if entry.error_code == ErrorCode.NONE:
                 found[name] = OffsetAt(entry.offset, entry.timestamp, entry.leader_epoch)
             else:
-                found[name] = refusal(entry.error_code, f"{name[0]}-{name[1]}")
+                found[name] = broker_error(entry.error_code, f"{name[0]}-{name[1]}")
     return found

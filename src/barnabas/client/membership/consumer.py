@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from barnabas.client.errors import error_code, refusal
+from barnabas.client.errors import broker_error, error_code
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.classic import NOBODY, Phase
 from barnabas.client.membership.events import (
@@ -260,7 +260,7 @@ class ConsumerMember:
             self._fail(KafkaError(code, f"{self._config.group_instance_id!r} is in use"))
         else:
             message = f"group {self._config.group_id!r}: {response.error_message or 'heartbeat'}"
-            self._fail(refusal(code, message))
+            self._fail(broker_error(code, message))
 
     def _fenced(self, now: int) -> None:
         """Somebody else may have the partitions already: put them down, and join again."""

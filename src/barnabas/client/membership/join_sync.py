@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
-from barnabas.client.errors import error_code, refusal
+from barnabas.client.errors import broker_error, error_code
 from barnabas.client.membership.events import (
     Answered,
     CommitAnswered,
@@ -282,7 +282,7 @@ class JoinSyncMember(ABC):
         self._out.append(Fail(error))
 
     def _refuse(self, code: ErrorCode, what: str) -> None:
-        self._fail(refusal(code, f"group {self._config.group_id!r}: {what}"))
+        self._fail(broker_error(code, f"group {self._config.group_id!r}: {what}"))
 
     def _joined(self, response: JoinGroupResponse, now: int) -> None:
         code = error_code(response.error_code)

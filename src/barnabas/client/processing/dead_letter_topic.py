@@ -14,7 +14,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
-from barnabas.client.errors import refusal
+from barnabas.client.errors import broker_error
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
@@ -150,7 +150,7 @@ class Shelf:
             codes = await self._coordinator.commit(told, _OUTSIDE, None)
             for name, code in codes.items():
                 if code != ErrorCode.NONE:
-                    raise refusal(code, f"{name[0]}-{name[1]}", "Read")
+                    raise broker_error(code, f"{name[0]}-{name[1]}", "Read")
 
         if told:
             await self._cluster.retrying(attempt)

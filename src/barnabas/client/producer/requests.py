@@ -9,7 +9,7 @@ from typing import Final
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
-from barnabas.client.errors import ClientError, RequestTimedOut, error_code, is_denial, refusal
+from barnabas.client.errors import ClientError, RequestTimedOut, broker_error, error_code, is_denial
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.calls import outcomes, produce_request
 from barnabas.client.producer.core import ProducerCore
@@ -115,7 +115,7 @@ class Requests:
                     self._core.stale_topics.add(batch.topic)
                 error = KafkaError(error_code(entry.error_code), entry.error_message)
                 if is_denial(error):
-                    error = refusal(error.code, self._subject(batch), "Write")
+                    error = broker_error(error.code, self._subject(batch), "Write")
                 self._core.failed(batch, error, now, moved=moved)
 
     def _subject(self, batch: Batch) -> str:

@@ -13,8 +13,8 @@ from barnabas.client.errors import (
     AlreadyCommitted,
     CannotConnect,
     ClientError,
+    broker_error,
     only,
-    refusal,
 )
 from barnabas.client.offsets import GroupMetadata, Offsets, checked_offsets
 from barnabas.client.producer.calls import identity_in
@@ -334,4 +334,4 @@ class Transactions:
 
 def _check(code: int, what: str, on_topic: str = "Write") -> None:
     if code != ErrorCode.NONE:
-        raise refusal(code, what, on_topic)
+        raise broker_error(code, what, on_topic)
