@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 from barnabas.ports import Ports
@@ -58,6 +59,8 @@ class NodeContext:
         metadata.subscribe(lambda *_: self.published.fire())
         #: Serializes large metadata changes, so that a small change waits for at most one of them.
         self.large_change = asyncio.Lock()
+        #: Takes a way to submit and a decision. The controller role sets `Handover.submit`.
+        self.around_submit: Callable[..., Awaitable[Any]] = lambda submit, decide: submit(decide)
         self.scheduler = scheduler
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.relax_gc)
         # A dict keeps the order of insertion, so tasks are cancelled in the same order in every run.
@@ -84,7 +87,9 @@ class NodeContext:
 
         Raises `KafkaError`, NOT_CONTROLLER on any other node: those use the `ControllerChannel`.
         """
-        return await self.metadata.submit(decide, self.slices.run)
+        submit = partial(self.metadata.submit, pace=self.slices.run)
+        reply: T = await self.around_submit(submit, decide)
+        return reply
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` in a task that ends with the node. A failure is logged."""

@@ -6,7 +6,10 @@ import asyncio
 
 import pytest
 
+from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages import alter_partition_reassignments_request as moves
+from barnabas.wire.messages.elect_leaders_request import ElectLeadersRequest
 from tests.server.calm import Session
 from tests.sim.cluster_hosts import BOTH, BROKER, CONTROLLER
 from tests.sim.incidents import Incident
@@ -88,3 +91,40 @@ def test_a_leader_that_was_replaced_uncleanly_commits_nothing_alone() -> None:
         await c.start(c[2])
         assert await c.until(lambda: c.partition().leader == 2)
         assert await send(c, c[1], b"late", -1) == ErrorCode.NOT_ENOUGH_REPLICAS
+
+
+@pytest.mark.parametrize("change", ["election", "balance", "removal", "move"])
+@pytest.mark.parametrize("is_controller", [False, True])
+def test_a_leader_that_is_replaced_by_choice_loses_nothing(change, is_controller, seed) -> None:
+    config = {"auto.leader.rebalance.enable": str(change == "balance")}
+    config |= {"leader.imbalance.check.interval.seconds": "1"}
+
+    @Incident((BOTH,) * 3, config, seed=seed)
+    async def _(c: Incident) -> None:
+        old = next(m for m in c.machines if (m is c.active) == is_controller)
+        new, third = (m.id for m in c.machines if m is not old)
+        await c.create([old.id, new], 1)
+        old.host.disk.faults.stall_us = 30_000  # it learns of the change late
+        replicas = {"removal": [new], "move": [third, new]}.get(change, [new, old.id])
+        target = moves.ReassignableTopic("t", [moves.ReassignablePartition(0, replicas)])
+        requests = [moves.AlterPartitionReassignmentsRequest(topics=[target])]
+        requests += [ElectLeadersRequest(0, None)] * (change == "election")
+
+        async def produce(s: Session) -> None:
+            while True:
+                value = b"%d" % len(c.acked)
+                if (await s.produce("t", s.batch(value), acks=1)).error_code:
+                    return
+                c.acked.append(value)
+                await asyncio.sleep(0.01)
+
+        async def command(s: Session) -> None:
+            for request in requests:
+                await s.ask(request, API[request.API_KEY].response)
+
+        async with asyncio.timeout(3):
+            await asyncio.gather(c.on(old, produce), c.on(c[third], command))
+        found = await c.on(await c.leader(), lambda s: s.values("t"))
+        assert c.partition().leader != old.id
+        assert found[: len(c.acked)] == c.acked, "acknowledged records are lost"
+        assert old.node._replica_manager.lease.keeps_lead()

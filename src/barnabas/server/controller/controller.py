@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.server.controller.fast_fencing import FastFencing
+from barnabas.server.controller.handover import Handover
 from barnabas.server.controller.leader_recovery import LeaderRecovery
 from barnabas.server.controller.lease import Grant
 from barnabas.server.controller.timeouts import SESSION, short_session_ms
@@ -32,6 +33,7 @@ from barnabas.server.metadata.controller.replica_directories import assign_repli
 from barnabas.server.metadata.controller.restored import Floors, skip_ahead, skip_unknown
 from barnabas.server.metadata.controller.sessions import BrokerSessions
 from barnabas.server.metadata.tags import (
+    HANDOVER,
     LEASE,
     LOG_ENDS,
     PUT_BACK,
@@ -88,6 +90,8 @@ class Controller:
         self.recovery = LeaderRecovery(
             node, settings, self.sessions, self.fast_fencing.one_is_pending
         )
+        self._handover = Handover(node, self.sessions)
+        node.around_submit = self._handover.submit
         self._token_expiry = TokenExpiry(node)
         self._shortest_ms = self.sessions.short_ms or self.sessions.timeout_ms
         #: Heartbeats that wait for a commit, by broker: it sends no other one meanwhile.
@@ -135,6 +139,8 @@ class Controller:
             decide = self._decider(
                 api.name, request, api.max_version if version is None else version
             )
+            if api.name == "AlterPartition":  # it can complete a reassignment
+                return await self._handover.submit(self._submit, decide)
             return await self._submit(decide)
         except KafkaError as error:
             if api.name == "BrokerRegistration" and error.code is not ErrorCode.NOT_CONTROLLER:
@@ -185,6 +191,9 @@ class Controller:
             own=request.broker_id == self._node.node_id,
         )
         put_tag(response, LEASE, Grant(term_ms, self._store.image.provenance.offset).encode())
+        said = get_tag(request, HANDOVER)
+        if self._handover.heard(request.broker_id, None if said is None else any(said)):
+            put_tag(response, HANDOVER, b"")
         return response
 
     def _heartbeat(
@@ -261,6 +270,7 @@ class Controller:
         self._active_epoch = epoch
         self._cancel_timers()
         self.recovery.deactivate()
+        self._handover.reset()
         if epoch < 0:
             return
         node, image = self._node, self._store.image

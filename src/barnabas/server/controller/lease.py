@@ -2,7 +2,7 @@
 
 Without a lease a leader may have been replaced, and its successor would cut off what only it holds. It
 then acknowledges only committed records, which every possible successor has. A lease that ends early
-costs some latency and no availability, so every doubt ends it. Controllers never wait for a lease.
+costs some latency and no availability, so every doubt ends it. Failover never waits for a lease.
 """
 
 from __future__ import annotations
@@ -63,6 +63,9 @@ class Lease:
         self._end = Instant(0, 0)
         self._trusted_from_ms = 0
         self._trusted = False
+        #: Whether the last grant came with the warning of `handover.py`.
+        self.warned = False
+        self._handing_over = False
 
     def now(self) -> Instant:
         """Read this before a heartbeat is sent."""
@@ -77,23 +80,30 @@ class Lease:
             and clock.wall_ms() < end.wall_ms
         )
 
-    def offer(self, grant: Grant, sent: Instant, probation_ms: int) -> None:
+    def keeps_lead(self) -> bool:
+        """Whether the broker is sure that none of its partitions has another leader."""
+        return not self._handing_over and self.held()
+
+    def offer(self, grant: Grant, sent: Instant, probation_ms: int, *, warned: bool) -> None:
         """A heartbeat was answered. After a lapse, terms must overlap for `probation_ms` first."""
         self._offer = _Offer(grant, sent, probation_ms)
+        self.warned = warned
+        self._handing_over |= warned
 
     def applied(self, offset: int) -> None:
         """The replicas have their roles as of this offset of the metadata."""
         if self._offer is None or offset < self._offer.grant.offset:
             return
-        (grant, sent, probation_ms), self._offer, held = self._offer, None, self.held()
+        (grant, sent, probation_ms), self._offer, held = self._offer, None, self.keeps_lead()
+        self._handing_over = self.warned
         lapsed = any(time >= end for time, end in zip(self.now(), self._end, strict=True))
         if lapsed or not probation_ms:
             self._trusted_from_ms = sent.monotonic_ms + probation_ms
         self._trusted = sent.monotonic_ms >= self._trusted_from_ms
         self._end = Instant(*(time + int(grant.term_ms * USED_SHARE) for time in sent))
-        if not held and self.held():
+        if not held and self.keeps_lead():
             self._on_renewed()
 
     def end(self) -> None:
         """The broker is fenced, hands over its partitions, or cannot rely on the last grant."""
-        self._offer, self._end = None, Instant(0, 0)
+        self._offer, self._end, self.warned = None, Instant(0, 0), False

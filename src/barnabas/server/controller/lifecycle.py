@@ -30,6 +30,7 @@ from barnabas.server.metadata.features import (
     supported_features,
 )
 from barnabas.server.metadata.tags import (
+    HANDOVER,
     LEASE,
     LOG_ENDS,
     PUT_BACK,
@@ -300,7 +301,8 @@ class Lifecycle:
             if self._heartbeat_due:
                 continue
             waiting = not response.error_code and response.is_fenced and not self._want_fence
-            if waiting or self._want_shut_down:
+            warned = not response.error_code and self._lease.warned
+            if waiting or warned or self._want_shut_down:
                 await self._wake.wait(EAGER_MS)
             else:
                 await self._wake.wait(None if self._is_alone else interval_ms)
@@ -331,7 +333,8 @@ class Lifecycle:
         grant = grant or Grant(session_ms, -1)
         if limit_ms is not None:  # the end of a session with ZooKeeper fences despite heartbeats
             grant = grant._replace(term_ms=min(grant.term_ms, limit_ms))
-        self._lease.offer(grant, sent, session_ms if doubtful else 0)
+        warned = get_tag(response, HANDOVER) is not None
+        self._lease.offer(grant, sent, session_ms if doubtful else 0, warned=warned)
         self._lease.applied(store.image.provenance.offset)
 
     async def _heartbeat(self) -> BrokerHeartbeatResponse:
@@ -348,6 +351,7 @@ class Lifecycle:
         timeout_ms = node.config.get_int("broker.session.timeout.ms")
         if reports := self._log_ends.unsent():
             put_tag(request, LOG_ENDS, encode_log_ends(reports))
+        put_tag(request, HANDOVER, bytes([self._lease.warned]))
         try:
             response = await self._channel.send(
                 request, BrokerHeartbeatResponse, timeout_ms=timeout_ms

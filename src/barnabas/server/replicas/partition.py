@@ -66,6 +66,7 @@ class HostedPartition:
         "gone",
         "has_lease",
         "index",
+        "keeps_lead",
         "leader_throttled",
         "log",
         "replica",
@@ -84,9 +85,12 @@ class HostedPartition:
         *,
         validate_all: bool,
         has_lease: Callable[[], bool] = lambda: True,
+        keeps_lead: Callable[[], bool] = lambda: True,
     ) -> None:
-        #: Whether the broker is sure that it has not been replaced as the leader.
+        #: Whether the broker is sure that it has not been fenced.
         self.has_lease = has_lease
+        #: Whether it is also sure that no election has replaced it as the leader.
+        self.keeps_lead = keeps_lead
         self.replica = replica
         self.counters = counters
         self.topic = replica.topic
@@ -132,7 +136,7 @@ class HostedPartition:
         log = self.log
         durable = self.syncs_each or (self.synced and log.follower)
         held = log.durable_offset if durable else log.written_offset
-        if self.replica.followers and not self.has_lease():
+        if self.replica.followers and not self.keeps_lead():
             return min(held, self.replica.high_watermark)
         return held
 

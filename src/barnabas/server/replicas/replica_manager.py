@@ -403,6 +403,7 @@ class ReplicaManager:
             self.counters.of(name),
             validate_all=self._validate_all,
             has_lease=self.lease.held,
+            keeps_lead=self.lease.keeps_lead,
         )
         self._lead(hosted, partition)
         return hosted
