@@ -7,7 +7,7 @@ from collections import UserList
 
 import pytest
 
-from barnabas.serialization import Json
+from barnabas.serialization import Json, String
 from barnabas.streams import JoinWindows, StreamsBuilder
 from tests.streams.deployment.shop import (
     HOUR,
@@ -114,6 +114,15 @@ async def test_a_changed_reducer_is_refused_or_else_reported(shop, caplog):
         await shop.run(lambda stream, reducer=reducer: stream.group_by_key().reduce(reducer))
     await shop.expect(9)
     assert "another function" in caplog.text
+
+
+@in_shop
+async def test_a_key_function_that_changes_only_text_is_reported(shop, caplog):
+    for key in (lambda k, v: k.strip(), lambda key, _: key.strip(), lambda k, v: k.lower()):
+        assert "keys from a changed function" not in caplog.text
+        await shop.sell()
+        await shop.run(lambda stream, key=key: stream.group_by(key, key=String()).count())
+    assert "keys from a changed function" in caplog.text
 
 
 @in_shop

@@ -79,10 +79,10 @@ def run(program: str, bootstrap: str, **options: object) -> None:
 @bootstrap_option
 @output_option
 def check(program: str, bootstrap: str, output: str, **options: object) -> None:
-    """Say whether a program can replace the deployed one. Changes nothing.
+    """Say whether a program can replace the deployed one.
 
-    Exits with 0 if it can, and with 1 if its start would be refused. PROGRAM and the settings are
-    as for `run`.
+    It runs the program's top-level code, but does not start its topology. Exits with 0 if it finds
+    no conflict, and with 1 if the start would be refused. PROGRAM and the settings are as for `run`.
     """
     with _explained():
         verdict = _application(program, bootstrap, options).check()

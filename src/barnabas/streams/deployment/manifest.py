@@ -67,6 +67,8 @@ class Part(Struct, frozen=True, omit_defaults=True, kw_only=True):
     rekeyed: bool | None = None
     """Whether its keys are other than the input's. None if the steps do not tell."""
     key: Selection = Selection()
+    key_code: str = ""
+    """The functions that choose its keys. Empty if not known."""
     value: Selection = Selection()
     formulas: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """For the key, the value and each of their fields: the result of each branch of the code."""

@@ -213,6 +213,7 @@ def _connected(part: Part, nodes: list[Node], sinks: dict[str, set[Node]]) -> Pa
         steps=tuple(sorted(set(map(_code, steps)))),
         rekeyed=None if opaque else bool(selectors),
         key=_key(last),
+        key_code=digest(map(_code, selectors)) if selectors else "",
     )
 
 

@@ -208,6 +208,11 @@ class Comparison:
             self._warn(
                 f"Store {new.name!r} has another function, which continues its state. {advice}"
             )
+        elif old.key_code and old.key_code != new.key_code:
+            self._warn(
+                f"Store {new.name!r} gets its keys from a changed function. If that gives a record "
+                f"another key than before, its state is split between both keys. {advice}"
+            )
 
     def _placement(self, new: Part, before: int) -> None:
         needed = self._facts.needed[new.topic]
