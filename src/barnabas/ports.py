@@ -206,6 +206,9 @@ class Disk(Protocol):
     def file_id(self, path: str) -> tuple[int, int]:
         """(device, inode) of a file: a copy has others, and a link has the same."""
 
+    def inode_generation(self, path: str) -> int:
+        """Differs between files that had the same inode; 0 if the file system does not say."""
+
     def changed_ns(self, path: str) -> int:
         """A file's ctime, which no copy of the file keeps; 0 if the disk has none."""
 

@@ -2,6 +2,7 @@
 
 import shutil
 import sqlite3
+import time
 from contextlib import closing
 
 import pytest
@@ -71,12 +72,12 @@ def node(tmp_path):
 
 @pytest.fixture
 def unrecorded(monkeypatch):
-    """The brokers report no rollback, as Apache Kafka's never do."""
+    """The brokers take a rollback for a restart, as Apache Kafka's do."""
 
-    async def none(_admin):
-        return []
+    async def none(*_):
+        return None
 
-    monkeypatch.setattr("barnabas.client.lineage.read_rollbacks", none)
+    monkeypatch.setattr("barnabas.server.node.Node._departure", none)
 
 
 def test_a_mirror_skips_no_record(node, address):
@@ -114,14 +115,15 @@ def test_a_source_stops_after_a_rollback_but_not_after_a_move(node, may_read):
         config = {"connector.class": "Counter", "topic": "t", "on.records.lost": policy}
         return node.run(config | {"count": count}, {"next": count})
 
-    node.broker.create_topic("t", configs={"message.timestamp.type": "LogAppendTime"})
+    node.broker.create_topic("t")
+    node.produce([b"from a fast clock"], int(time.time() + 1800) * 1000)
     count_to(10)
     node.restart(copy=True, put_back=True)
     node.restart(copy=True)
     assert count_to(20) is None
     node.restart(put_back=True)
     produce(node.address, "t", [b"other"] * 15)
-    assert ("rolled back" if may_read else "copy of its disk") in count_to(30)
+    assert "differs from offset 11 on" in count_to(30)
     assert count_to(30, "resend") is None
 
 
@@ -147,7 +149,8 @@ def test_a_source_without_read_notices_an_unrecorded_rollback(node, timestamp_ms
     assert "other timestamps" in count_to(30)
 
 
-@pytest.mark.parametrize("regrown", [5, 15])
+@pytest.mark.usefixtures("unrecorded")
+@pytest.mark.parametrize("regrown", [5, 10, 15])
 def test_a_running_source_notices_a_rollback(node, regrown):
     class Gated(Counter):
         limit = 10
@@ -161,7 +164,7 @@ def test_a_running_source_notices_a_rollback(node, regrown):
         worker.create("c", {"connector.class": "Gated", "topic": "t", "on.records.lost": "resend"})
         eventually(lambda: worker.offsets("c"))
         node.restart(put_back=True)
-        produce(node.address, "t", [b"other"] * regrown)
+        node.produce([b"other"] * regrown, None)
         Gated.limit = 20
         eventually(lambda: [at["offset"] for at in worker.offsets("c")] == [{"next": 20}])
     values = {event.value for event in read_topic(node.address, "t", regrown + 30)}
@@ -173,7 +176,7 @@ def test_a_running_source_notices_a_rollback(node, regrown):
     [("move", True), ("move", False), pytest.param("resume", True, marks=pytest.mark.soak)],
 )
 def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file):
-    """With the worker's offsets file, neither the brokers' record nor current timestamps matter."""
+    """With the worker's offsets file, the brokers need not know of the rollback."""
     config = {"connector.class": "SqlSink", "connection.url": f"jdbc:sqlite:{tmp_path}/db"}
     config |= {"topics": "t", "insert.mode": "upsert", "pk.mode": "kafka", "auto.create": "true"}
     config |= {"value.converter": "JsonConverter", "value.converter.schemas.enable": "false"}
@@ -183,7 +186,7 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
             return [row[0] for row in db.execute(statement)]
 
     def store(numbers, end):
-        node.produce([b'{"n":%d}' % n for n in numbers], end if in_file else None)
+        node.produce([b'{"n":%d}' % n for n in numbers], end)
         return node.run(config, {"kafka_offset": end})
 
     node.broker.create_topic("t", configs={"retention.ms": "-1"})
@@ -198,11 +201,11 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
     assert store([], 3) is None
     node.restart(copy=True)
     store([3], 4)
-    node.restart(put_back=True)
     if in_file:
         request.getfixturevalue("unrecorded")
     else:
         (tmp_path / "offsets").unlink()
+    node.restart(put_back=True)
     assert "rows from offset 3 on" in store([4, 5], 5)
     assert sql("SELECT n FROM t ORDER BY n") == [0, 1, 2, 3]
     if advice == "move":

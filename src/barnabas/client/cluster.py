@@ -94,6 +94,11 @@ class Cluster:
         """Why a node has refused this client's logins for some seconds; None when none does."""
         return self._dialer.login_error
 
+    @property
+    def connections_opened(self) -> int:
+        """How many connections this client has opened in all."""
+        return self._dialer.opened
+
     def on_login_error(self, callback: Callable[[AuthenticationFailed], None]) -> None:
         """Call `callback` at each refused login while there is a `login_error`."""
         self._dialer.on_login_error = callback

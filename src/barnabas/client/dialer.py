@@ -24,6 +24,7 @@ class Dialer:
     def __init__(self, ports: Ports, config: ClientConfig) -> None:
         self._ports = ports
         self._config = config
+        self.opened = 0
         self._refused: dict[tuple[str, int], tuple[int, int]] = {}
         self._last: dict[tuple[str, int], Connection] = {}
         self._login_refused_ms: dict[tuple[str, int], int] = {}
@@ -82,6 +83,7 @@ class Dialer:
             raise
         self._login_over((host, port))
         self._last[host, port] = connection
+        self.opened += 1
         self._refused.pop((host, port), None)
         return connection
 

@@ -7,8 +7,9 @@ the topic's current id, so ordinary use needs no right to it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
@@ -20,6 +21,7 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, broker_error, is_denial, only
+from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.records.batch import iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_records
@@ -28,6 +30,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import (
     COPY_ID,
     LINEAGE_TOPIC,
+    ROLLBACK_EPOCHS,
     ROLLBACKS,
     Departure,
     Kinship,
@@ -35,11 +38,16 @@ from barnabas.wire.lineage import (
     Position,
     Verdict,
 )
+from barnabas.wire.messages import offset_for_leader_epoch_request as epochs
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
+from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 from barnabas.wire.private_tags import encode_tag, find_tag
+
+if TYPE_CHECKING:
+    from barnabas.client.producer.blocking import Producer
 
 _BROKER_WAIT_S: Final = 5
 _INFLATE_LIMIT: Final = 128 << 20
@@ -65,7 +73,7 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
     if not any(described.id):  # Kafka before 2.8 has no topic ids
         position = position._replace(history=current)
     if position.history != current:
-        position = position._replace(lookup=None)  # a restore may have left that record out
+        position = position._replace(lookup=None, leader_epoch=None)  # a restore changes both
         try:
             lineage = await read_lineage(admin)
         except KafkaError as error:
@@ -75,17 +83,25 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
     verdict = lineage.locate(position, current)
     if verdict.kinship is not Kinship.OURS:
         return verdict._replace(reason=verdict.reason + hint)
-    end = 0
+    end, epoch = 0, -1
     if position.partition < len(described.partitions):
-        end = (await admin.list_offsets({name: OffsetSpec.LATEST}))[name].offset
+        end, _, epoch = (await admin.list_offsets({name: OffsetSpec.LATEST}))[name]
     if position.offset > end:
         return Verdict(Kinship.FOREIGN, None, f"the partition ends at offset {end}")
+    if 0 <= epoch < (position.leader_epoch or 0):
+        return Verdict(Kinship.FOREIGN, None, f"the log was rolled back to leader epoch {epoch}")
     reason = await _rolled_back(admin, name, position) if position.offset > 0 else ""
     return Verdict(Kinship.FOREIGN, None, reason) if reason else verdict
 
 
 async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) -> str:
     """The evidence that a rollback has replaced records below the position; else empty."""
+    cluster, lacks_epoch = admin._calls().cluster, False
+    if position.leader_epoch is not None:
+        epoch, first = await _epoch_end(cluster, name, position.leader_epoch)
+        lacks_epoch = 0 <= epoch < position.leader_epoch
+        if 0 <= first < position.offset:
+            return f"the log was rolled back or truncated, and differs from offset {first} on"
     if position.timestamp_ms is not None:
         try:
             return await _replaced(admin, name, position.offset - 1, position.timestamp_ms)
@@ -96,14 +112,67 @@ async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) 
                 raise
     if await _lookup_differs(admin, name, position):
         return f"the log was rolled back, and has other timestamps below offset {position.offset}"
-    if position.valid_ms is not None:
-        later = [
-            r.noticed_ms for r in await read_rollbacks(admin) if r.noticed_ms > position.valid_ms
-        ]
-        first = (await admin.list_offsets({name: min(later)}))[name].offset if later else -1
-        if 0 <= first < position.offset:
-            return f"offset {first} was written after a broker started on a copy of its disk"
+    if position.valid_ms is None:
+        return ""
+    for each in await read_rollbacks(admin):
+        if each.noticed_ms > position.valid_ms:
+            first = await _point_of_departure(cluster, name, each)
+            if 0 <= first < position.offset:
+                return f"offset {first} was written after a broker started on a copy of its disk"
+            if lacks_epoch and first >= 0 and each.time_ms <= position.valid_ms:
+                return "a broker has started on a copy of its disk that never had those records"
     return ""
+
+
+async def lost_to_rollbacks(
+    cluster: Cluster, positions: Sequence[tuple[str, Position]]
+) -> list[tuple[str, Position]]:
+    """Those of many topics' positions that are past the point of departure of a recorded rollback.
+
+    It goes by `valid_ms` alone, and costs one request per leader if there never was a rollback.
+    """
+    names = dict.fromkeys(((topic, at.partition) for topic, at in positions), LATEST)
+    ends = await list_offsets(cluster, names) if names else {}
+    if all(each.leader_epoch < ROLLBACK_EPOCHS for each in ends.values()):
+        return []
+    return [
+        (topic, at)
+        for each in await _rollbacks(cluster)
+        for topic, at in positions
+        if each.noticed_ms > (at.valid_ms or 0)
+        and 0 <= await _point_of_departure(cluster, (topic, at.partition), each) < at.offset
+    ]
+
+
+async def _point_of_departure(cluster: Cluster, name: tuple[str, int], rollback: Departure) -> int:
+    """The first offset that was written after a rollback; -1 if that left the partition alone."""
+    if rollback.leader_epoch >= 0:
+        return (await _epoch_end(cluster, name, rollback.leader_epoch))[1]
+    return (await list_offsets(cluster, {name: rollback.noticed_ms}))[name].offset
+
+
+async def _epoch_end(cluster: Cluster, name: tuple[str, int], epoch: int) -> tuple[int, int]:
+    """The log's last leader epoch up to `epoch`, and its end; both -1 if the leader does not say."""
+    topic, index = name
+    wanted = epochs.OffsetForLeaderTopic(topic, [epochs.OffsetForLeaderPartition(index, -1, epoch)])
+    request = epochs.OffsetForLeaderEpochRequest(-1, [wanted])
+
+    async def attempt() -> tuple[int, int]:
+        await cluster.refresh([topic])
+        node = await cluster.leader(topic, index)
+        response = await cluster.ask(request, OffsetForLeaderEpochResponse, node=node)
+        api = "OffsetForLeaderEpoch"
+        part = only(only(response.topics, api).partitions, api)
+        if part.error_code:
+            raise broker_error(part.error_code, f"{topic}-{index}", "Describe")
+        return part.leader_epoch, part.end_offset
+
+    try:
+        return await cluster.retrying(attempt)
+    except KafkaError as error:  # Kafka before 2.3 answers only brokers
+        if error.code is not ErrorCode.UNSUPPORTED_VERSION and not is_denial(error):
+            raise
+        return -1, -1
 
 
 async def _lookup_differs(admin: Admin, name: tuple[str, int], position: Position) -> bool:
@@ -183,16 +252,22 @@ async def copy_ids(cluster: Cluster) -> set[str]:
 
 async def read_rollbacks(admin: Admin) -> list[Departure]:
     """The rollbacks that the running brokers know of. Raises `ClientError` if none answers."""
+    return await _rollbacks(admin._calls().cluster)
+
+
+async def _rollbacks(cluster: Cluster) -> list[Departure]:
     found: list[Departure] = []
-    for payload in sorted(await _ask_brokers(admin._calls().cluster, ROLLBACKS)):
+    for payload in sorted(await _ask_brokers(cluster, ROLLBACKS)):
         with suppress(msgspec.DecodeError, ValueError):
             found += msgspec.json.decode(payload, type=list[Departure])
     return found
 
 
-def read_rollbacks_blocking(admin: BlockingAdmin) -> list[Departure]:
-    """`read_rollbacks` for `barnabas.sync.Admin`."""
-    return admin._call(read_rollbacks)
+def connections_opened(admin: BlockingAdmin, producer: Producer[bytes, bytes]) -> int:
+    """How many connections both have opened. A rollback breaks all, so it raises this number."""
+    engine = producer._engine
+    opened = 0 if engine is None else engine.cluster.connections_opened
+    return opened + admin._admin._calls().cluster.connections_opened
 
 
 async def _ask_brokers(cluster: Cluster, tag: int) -> set[bytes]:

@@ -28,6 +28,7 @@ from barnabas.server.log.files import DEFAULT_LIMIT
 from barnabas.server.log.maintenance import Intervals, LogMaintenance
 from barnabas.server.log.manager import LogManager
 from barnabas.server.metadata.controller.decision import ControllerSettings
+from barnabas.server.metadata.controller.restored import departure_epoch
 from barnabas.server.metadata_store.kraft.kraft import make_kraft
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.raft.types import Endpoint as VoterEndpoint
@@ -372,9 +373,12 @@ class Node:
     async def _departure(self, guard: MetadataGuard) -> Departure | None:
         """Begin a new history if the metadata was rolled back, or the files may have been."""
         ownership = self._ownership
-        if not (ownership.owned.put_back or (guard.floors and guard.floors.restored)):
+        if not (
+            ownership.owned.put_back or guard.put_back or (guard.floors and guard.floors.restored)
+        ):
             return None
-        departure = ownership.depart(guard.former.time_ms)
+        epoch = departure_epoch(self.broker.image, guard.floors)
+        departure = ownership.depart(guard.former.time_ms, epoch)
         await ownership.save()
         return departure
 

@@ -17,7 +17,7 @@ from barnabas.streams.errors import RollbackNeeded
 from barnabas.streams.partitioning import HASHES, MURMUR2
 from barnabas.streams.protocol import Topics
 from barnabas.streams.reader import PartitionReader
-from barnabas.streams.restore import Changelog, log_bounds, tombstone_retention_ms
+from barnabas.streams.restore import Changelog, find_rollbacks, log_bounds, tombstone_retention_ms
 from barnabas.streams.state.directory import GLOBAL
 from barnabas.streams.state.store import Checkpoint, LocalStore
 from barnabas.streams.task import TaskContext
@@ -96,6 +96,7 @@ class GlobalState:
         for log in self.changelogs:
             count = self._partitions[log.topic] = topics.layout.partitions[log.topic]
             found = await log_bounds(self._cluster, [(log.topic, n) for n in range(count)])
+            await find_rollbacks(self._cluster, [log], found)
             bounds = {partition: offsets for (_, partition), offsets in found.items()}
             log.start(topics.ids[log.topic], bounds, context.clock.wall_ms(), retention)
             origins = self._origins.get(log.topic)

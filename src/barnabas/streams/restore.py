@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -11,8 +11,10 @@ from barnabas import Batch
 from barnabas.client.cluster import Cluster
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
+from barnabas.client.lineage import lost_to_rollbacks
 from barnabas.streams.reader import PartitionReader
 from barnabas.streams.state.store import Checkpoint, LocalStore
+from barnabas.wire.lineage import Position
 
 DELETE_RETENTION_MS: Final = 86_400_000
 """Kafka's default for how long compaction keeps tombstones."""
@@ -51,6 +53,22 @@ async def log_bounds(
     starts = await list_offsets(cluster, dict.fromkeys(names, EARLIEST))
     ends = await list_offsets(cluster, dict.fromkeys(names, LATEST))
     return {name: range(starts[name].offset, ends[name].offset) for name in names}
+
+
+async def find_rollbacks(
+    cluster: Cluster, logs: Sequence[Changelog], existing: Container[TopicPartition]
+) -> None:
+    """Mark the stores that reflect records which a rollback of the brokers' disks has replaced."""
+    stored = [
+        (log, (log.topic, Position(None, index, offset, valid_ms=log.store.checkpoint.written_ms)))
+        for log in logs
+        for index, offset in log.store.checkpoint.offsets.items()
+        if (log.topic, index) in existing
+    ]
+    lost = set(await lost_to_rollbacks(cluster, [position for _, position in stored]))
+    for log, position in stored:
+        if position in lost:
+            log.diverge()
 
 
 class Changelog:
@@ -106,6 +124,10 @@ class Changelog:
             if offset < log.stop and checkpoint.written_ms < oldest_ms:
                 return "its state is older than delete.retention.ms, so it may have missed deletes"
         return None
+
+    def diverge(self) -> None:
+        """Make the next `start` wipe the store."""
+        self._diverged = True
 
     def stop(self) -> None:
         """Stop reading."""

@@ -18,7 +18,13 @@ from barnabas.streams.deployment.verdict import reset_advice
 from barnabas.streams.errors import RollbackNeeded
 from barnabas.streams.global_state import GlobalState
 from barnabas.streams.protocol import Topics
-from barnabas.streams.restore import Changelog, RestoreProgress, log_bounds, tombstone_retention_ms
+from barnabas.streams.restore import (
+    Changelog,
+    RestoreProgress,
+    find_rollbacks,
+    log_bounds,
+    tombstone_retention_ms,
+)
 from barnabas.streams.task import Task, TaskContext, TaskState
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.errors import StreamsError
@@ -212,7 +218,9 @@ class TaskManager:
         positions |= {name: at.offset for name, at in committed.items()}
         recovered = {name for name, at in committed.items() if at != in_group.get(name)}
         logs = [(log.topic, task.id.partition) for task in tasks for log in task.changelogs]
-        return _Located(committed, positions, await log_bounds(self._cluster, logs), recovered)
+        bounds = await log_bounds(self._cluster, logs)
+        await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs], bounds)
+        return _Located(committed, positions, bounds, recovered)
 
     def _start_created(self) -> None:
         tasks, lookup = self._locating or ((), None)

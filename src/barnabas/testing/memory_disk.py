@@ -264,6 +264,11 @@ class MemoryDisk:
         """(device, inode) of a file: a copy has others, and a link has the same."""
         return 0, id(self._get(path))
 
+    def inode_generation(self, path: str) -> int:
+        """This disk keeps none."""
+        self._get(path)
+        return 0
+
     def changed_ns(self, path: str) -> int:
         """This disk keeps no ctime."""
         self._get(path)

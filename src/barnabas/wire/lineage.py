@@ -30,6 +30,8 @@ COPY_ID: Final = 16_002
 """A tag of ApiVersions. The response has an id if the node is a copy that was not adopted."""
 ROLLBACKS: Final = 16_003
 """A tag of ApiVersions. The response has the node's latest rollbacks: a JSON list of `Departure`."""
+ROLLBACK_EPOCHS: Final = 1_000
+"""A rollback skips at least this many leader epochs."""
 GENERATION_BITS: Final = 40
 """The bits of a producer id below its `generation`."""
 
@@ -48,7 +50,8 @@ class Point(NamedTuple):
 class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
     """`history` began as a copy of `parent`, as that was at `time_ms`. `points` are by partition.
 
-    A rollback has no points. It may have lost what was written from `time_ms` to `noticed_ms`.
+    A rollback may have lost what was written from `time_ms` to `noticed_ms`. It lists no points:
+    each partition leaves its parent at its first leader epoch above `leader_epoch` (-1 if not known).
     """
 
     history: str
@@ -56,6 +59,7 @@ class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ms: int
     points: tuple[Point, ...]
     noticed_ms: int = 0
+    leader_epoch: int = -1
 
     def point(self, partition: int) -> Point:
         """A partition that was added after the copy shares nothing."""
@@ -65,10 +69,12 @@ class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
 class Position(NamedTuple):
     """Everything below `offset` was read or written. `history` is None if it is not known.
 
-    `timestamp_ms` is that of the record at `offset - 1`. It is optional, and shows whether a rollback
-    has replaced that record. Where that record can't be compared, `valid_ms` is used: a time at which
-    the position was valid, so that only later rollbacks count. So is `lookup`: the offset and the
-    timestamp that ListOffsets then returned for `timestamp_ms`, which takes no right to read.
+    The other fields are optional, and show a rollback. Only the first needs the right to read:
+
+    - `timestamp_ms` is that of the record at `offset - 1`.
+    - `valid_ms` is a time at which the position was valid, so that only later rollbacks count.
+    - `lookup` is the offset and the timestamp that ListOffsets then returned for `timestamp_ms`.
+    - `leader_epoch` is the partition's at that time. No later epoch may begin below `offset` (KIP-320).
     """
 
     history: str | None
@@ -77,6 +83,7 @@ class Position(NamedTuple):
     timestamp_ms: int | None = None
     valid_ms: int | None = None
     lookup: tuple[int, int] | None = None
+    leader_epoch: int | None = None
 
 
 class Kinship(enum.Enum):

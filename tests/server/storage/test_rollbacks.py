@@ -1,17 +1,25 @@
 """What clients see when a real data directory goes back to a copy."""
 
+import filecmp
+import os
+import random
 import shutil
+from unittest.mock import AsyncMock
 
 import pytest
 
+from barnabas.admin import OffsetSpec
 from barnabas.client.lineage import locate_blocking
+from barnabas.host.clock import wall_ms
 from barnabas.host.files.disk import HostDisk
 from barnabas.server.storage.ownership import read_owned, write_owned
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from barnabas.wire.lineage import Kinship, Place, Position, copied
+from barnabas.wire.uuids import to_text
 from tests.backup.registries import registry_on
 from tests.backup.support import SMALL, barnabas, read
+from tests.connect.workers import read_topic
 from tests.registry.calls import Calls, record
 from tests.stored.archives import until
 from tests.stored.clients import client_of
@@ -36,6 +44,7 @@ def test_no_schema_id_is_given_out_twice(command, tmp_path):
     put_back(tmp_path)
     if command == "recover-metadata":  # as after a volume snapshot, nothing shows the copy
         (data / "barnabas.place").unlink()
+        (data / "barnabas.seen-metadata").unlink()
     if command:
         barnabas(*command.split(), "--data", str(data))
     assert 2 < register(data, "c") == register(data, "d") - 1
@@ -104,3 +113,88 @@ def test_a_cluster_that_leaves_localhost_is_no_copy():
     now = former._replace(host="10.0.0.5", controllers=["10.0.0.5:9093"])
     assert not copied(former, now, remains=False, answers=False)
     assert copied(former, now._replace(inode=8), remains=False, answers=False)
+
+
+def sync_back(copy, data):
+    """As `rsync --inplace --delete`: only files that differ are written, and they keep their inodes."""
+    for path in sorted(data.rglob("*"), reverse=True):
+        if not (copy / path.relative_to(data)).exists():
+            path.rmdir() if path.is_dir() else path.unlink()
+
+    def changed(source, target):
+        if not (os.path.exists(target) and filecmp.cmp(source, target, shallow=False)):
+            shutil.copy2(source, target)
+
+    shutil.copytree(copy, data, copy_function=changed, dirs_exist_ok=True)
+
+
+def write_untimed(node, admin, values):
+    with Producer(**client_of(node)) as producer:
+        producer.send_many("t", values, timestamps_ms=[1] * len(values))
+    end, _, epoch = admin.list_offsets({("t", 0): OffsetSpec.LATEST})["t", 0]
+    history = to_text(admin.list_topics()["t"].id)
+    return Position(history, 0, end, valid_ms=wall_ms(), leader_epoch=epoch)
+
+
+def test_undoing_a_rollback_loses_only_what_came_after_it(tmp_path):
+    data = tmp_path / "data"
+
+    def write(count):
+        with Broker(SMALL, directory=data) as node, Admin(**client_of(node)) as admin:
+            return write_untimed(node, admin, [b"v"] * count)
+
+    with Broker(SMALL, directory=data) as node:
+        node.create_topic("t", configs={"retention.ms": -1})
+    shutil.copytree(data, tmp_path / "copy")
+    kept = write(5)
+    put_back(tmp_path)
+    lost = write(2)
+    shutil.rmtree(data)
+    shutil.copytree(tmp_path / "lost", data)
+    with Broker(SMALL, directory=data) as node, Admin(**client_of(node)) as admin:
+        assert locate_blocking(admin, "t", kept).kinship is Kinship.OURS
+        assert locate_blocking(admin, "t", lost).kinship is Kinship.FOREIGN
+
+
+@pytest.mark.parametrize("rounds", [8, pytest.param(120, marks=pytest.mark.soak)])
+def test_a_position_is_ours_exactly_if_the_log_has_its_record(rounds, seed, tmp_path):
+    """Restarts, moves and rollbacks at random. Timestamps tell nothing, and no record is read."""
+    pick, data, copies, positions = random.Random(seed), tmp_path / "data", [], []
+    (tmp_path / "probe").touch()
+    in_place = HostDisk().inode_generation(str(tmp_path / "probe"))
+    for turn in range(rounds):
+        with Broker(SMALL, directory=data) as node, Admin(**client_of(node)) as admin:
+            if not turn:
+                node.create_topic("t", configs={"retention.ms": -1})
+            at = write_untimed(node, admin, [b"%d" % turn] * pick.randint(1, 4))
+            positions += [(turn, at), (turn, at._replace(leader_epoch=None))]
+            values = [each.value for each in read_topic(node.bootstrap_servers, "t", at.offset)]
+            for written, at in positions[-24:]:
+                kept = values[at.offset - 1 : at.offset] == [b"%d" % written]
+                assert (locate_blocking(admin, "t", at).kinship is Kinship.OURS) == kept, (turn, at)
+        copies.append(shutil.copytree(data, tmp_path / str(turn)))
+        if turn % 3:
+            del copies[max(1, len(copies) - pick.randrange(3)) :]
+        if turn % 3 == 1 and in_place:
+            sync_back(copies[-1], data)
+        elif turn % 3:
+            shutil.rmtree(data) if in_place else data.rename(tmp_path / f"lost{turn}")
+            shutil.copytree(copies[-1], data)
+
+
+def test_a_volume_snapshot_gives_no_producer_a_running_ones_id(tmp_path, monkeypatch):
+    monkeypatch.setattr("barnabas.server.node.Node._departure", AsyncMock(return_value=None))
+    node = Broker(SMALL, directory=tmp_path / "data")
+    with node:
+        node.create_topic("t")
+        node.stop()
+        shutil.copytree(tmp_path / "data", tmp_path / "copy")
+        node.start()
+        with Producer(**client_of(node)) as old:
+            old.send("t", b"lost").result()
+            node.stop()
+            put_back(tmp_path)
+            node.start()
+            with Producer(**client_of(node)) as new:
+                sent = [each.send("t", b"v").result().offset for each in (new, new, old)]
+    assert sent == [0, 1, 2]

@@ -144,7 +144,7 @@ class SourceTask:
             stack.callback(self.abandon)
             self._connect()
             admin = stack.enter_context(sync.Admin(connection_settings(self._producer_settings())))
-            self._written = Written(self._runner, self._spec, admin)
+            self._written = Written(self._runner, self._spec, admin, self._producer)
             self._written.check()
             for partition, offset in self._services.read_offsets(self._spec):
                 self._context.stored[position_key(partition)] = partition, offset

@@ -11,19 +11,20 @@ from __future__ import annotations
 import logging
 import threading
 from contextlib import suppress
+from functools import partial
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from barnabas import AdminError, BlockingDeliveries, BlockingDelivery
-from barnabas.admin import Operation
+from barnabas.admin import OffsetSpec, Operation
 from barnabas.client.errors import ClientError
-from barnabas.client.lineage import locate_blocking, read_rollbacks_blocking
-from barnabas.connect.connector import SourceOffsets
+from barnabas.client.lineage import connections_opened, locate_blocking
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Position, TopicPartition
 from barnabas.connect.runtime.connector_config import ON_LOSS, ConnectorSpec
 from barnabas.connect.runtime.task import TaskRunner
 from barnabas.host.clock import wall_ms
-from barnabas.sync import Admin
+from barnabas.sync import Admin, Producer
 from barnabas.wire import lineage
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.uuids import to_text
@@ -42,28 +43,37 @@ class _End(NamedTuple):
     valid_ms: int | None
     lookup: tuple[int, int] | None = None
     """Only for a topic that the task may not read; see `lineage.Position`."""
+    leader_epoch: int | None = None
 
 
 class Written:
     """Tracks the last offset that a source task wrote to each partition.
 
     These ends are stored before the source's offsets; with transactions, soon after them.
+    Invariant: an end from before a reconnection is checked before a later one replaces it in the store.
     """
 
-    def __init__(self, runner: TaskRunner, spec: ConnectorSpec, admin: Admin) -> None:
-        """`admin` is connected as the task's producer is."""
+    def __init__(
+        self,
+        runner: TaskRunner,
+        spec: ConnectorSpec,
+        admin: Admin,
+        producer: Producer[bytes, bytes],
+    ) -> None:
+        """`admin` is connected as the task's `producer` is."""
         self._runner, self._spec, self._admin = runner, spec, admin
         self._cluster = admin.describe_cluster().cluster_id
         self._ends: dict[TopicPartition, _End] = {}
         self._unstored: set[TopicPartition] = set()
-        self._jumps: dict[TopicPartition, _End] = {}
-        """Ends that the next record did not follow: another writer came between, or a rollback."""
-        self._went_back = False
-        self._rollbacks: set[lineage.Departure] = set()
+        self._connections = partial(connections_opened, admin, producer)
+        self._opened = self._connections()
+        self._doubted: dict[TopicPartition, set[_End]] = {}
+        """The ends that a rollback may have taken."""
         self._ids: dict[str, str] = {}
 
     def note(self, delivery: BlockingDelivery | BlockingDeliveries) -> None:
         """Remember where acknowledged records were written."""
+        self._doubt_if_reconnected()
         if isinstance(delivery, BlockingDeliveries):
             for each, last in zip(delivery.result(), delivery.last_timestamps(), strict=True):
                 self._advance((each.topic, each.partition), each.offset, each.records, last)
@@ -71,14 +81,18 @@ class Written:
             topic, partition, offset, timestamp = delivery.result()
             self._advance((topic, partition), offset, 1, timestamp)
 
+    def _doubt_if_reconnected(self) -> None:
+        if (opened := self._connections()) != self._opened:
+            self._opened = opened
+            for name, end in self._ends.items():
+                self._doubted.setdefault(name, set()).add(end)
+
     def _advance(self, name: TopicPartition, offset: int, count: int, timestamp: int) -> None:
         if offset < 0:
             return
         before = self._ends.get(name)
         if before is not None and offset < before.end:
-            self._jumps[name], self._went_back = before, True
-        elif before is not None and offset > before.end:
-            self._jumps.setdefault(name, before)
+            self._doubted.setdefault(name, set()).add(before)
         self._ends[name] = _End(offset + count, timestamp, wall_ms())
         self._unstored.add(name)
 
@@ -87,48 +101,67 @@ class Written:
         if not self._unstored:
             return
         ids: dict[str, str] = {}
-        rollbacks, topics = None, {topic for topic, _ in self._unstored}
+        lost: dict[TopicPartition, _End] = {}
         with suppress(AdminError, ClientError, KafkaError):  # in an outage, use the last known ids
             found = self._admin.describe_topics(
-                topics, include_authorized_operations=True, timeout_ms=_DESCRIBE_MS
+                {topic for topic, _ in self._unstored},
+                include_authorized_operations=True,
+                timeout_ms=_DESCRIBE_MS,
             )
             ids = {name: to_text(topic.id) for name, topic in found.items()}
-            rollbacks = set(read_rollbacks_blocking(self._admin)) if self._jumps else None
+            self._ids = ids | self._ids
             rights = {name: topic.operations for name, topic in found.items()}
-            self._look_up(
+            committed = self._committed(
                 {name for name, own in rights.items() if own and Operation.READ not in own}
             )
-        if any(self._ids.get(name, today) != today for name, today in ids.items()):
+            self._doubt_if_reconnected()
+            self._ends |= committed
+            for name in committed.keys() & self._doubted.keys():
+                if self._ids[name[0]] != ids[name[0]]:
+                    continue  # its ends may be of either topic, and the stored one decides
+                for end in self._doubted[name]:
+                    if self._loss(*self._entry(name, end), ids):
+                        lost[name] = end
+                if name not in lost:
+                    del self._doubted[name]
+        if lost:
+            self._write(lost)  # an offsets topic may have gone back too
+        renewed = {name for name, today in ids.items() if self._ids[name] != today}
+        if lost or renewed:
             self._cluster = self._admin.describe_cluster().cluster_id
             self.check(running=True)
-        elif self._went_back or (rollbacks and rollbacks - self._rollbacks):
-            self._write(self._jumps)  # an offsets topic may have gone back too
-            self.check(running=True)
-        if rollbacks is not None:
-            self._rollbacks |= rollbacks
-            self._jumps, self._went_back = {}, False
+            self._doubted = {
+                n: e for n, e in self._doubted.items() if n[0] not in renewed and n not in lost
+            }
+            self._ends = {
+                n: e for n, e in self._ends.items() if n[0] not in renewed or n in self._unstored
+            }
         self._ids |= ids
-        self._write({name: self._ends[name] for name in self._unstored})
+        ends = {name: self._doubted.get(name, {self._ends[name]}) for name in self._unstored}
+        self._write({name: max(each, key=attrgetter("end")) for name, each in ends.items()})
         self._unstored = set()
 
-    def _look_up(self, topics: set[str]) -> None:
-        times = {
-            name: self._ends[name].timestamp_ms for name in self._unstored if name[0] in topics
-        }
-        if wanted := {name: at for name, at in times.items() if at is not None and at >= 0}:
-            for name, found in self._admin.list_offsets(wanted, timeout_ms=_DESCRIBE_MS).items():
-                if 0 <= found.offset < (end := self._ends[name]).end:
-                    self._ends[name] = end._replace(lookup=(found.offset, found.timestamp))
+    def _committed(self, unreadable: set[str]) -> dict[TopicPartition, _End]:
+        """The unstored ends that the logs have reached, with what the logs say of them."""
+        look_up = partial(self._admin.list_offsets, timeout_ms=_DESCRIBE_MS)
+        ends, times = {}, {}
+        for name, latest in look_up(dict.fromkeys(self._unstored, OffsetSpec.LATEST)).items():
+            if (end := self._ends[name]).end <= latest.offset:
+                epoch = latest.leader_epoch
+                ends[name] = end._replace(leader_epoch=epoch if epoch >= 0 else None)
+                if name[0] in unreadable and end.timestamp_ms is not None and end.timestamp_ms >= 0:
+                    times[name] = end.timestamp_ms
+        for name, found in look_up(times).items() if times else ():
+            if 0 <= found.offset < ends[name].end:
+                ends[name] = ends[name]._replace(lookup=(found.offset, found.timestamp))
+        return ends
+
+    def _entry(self, name: TopicPartition, end: _End) -> tuple[Position, Position]:
+        key = {"task": self._runner.task_id, "topic": name[0], "partition": name[1]}
+        return key, {**_flat(end), "topic_id": self._ids.get(name[0]), "cluster_id": self._cluster}
 
     def _write(self, ends: dict[TopicPartition, _End]) -> None:
-        entries: SourceOffsets = [
-            (
-                {"task": self._runner.task_id, "topic": topic, "partition": partition},
-                {**_flat(end), "topic_id": self._ids.get(topic), "cluster_id": self._cluster},
-            )
-            for (topic, partition), end in ends.items()
-        ]
-        self._runner.services.write_ends(entries)
+        self._runner.services.write_ends([self._entry(*each) for each in ends.items()])
 
     def check(self, *, running: bool = False) -> None:
         """Apply `on.records.lost` if the cluster lacks a record that the stored offsets cover."""
@@ -181,7 +214,13 @@ class Written:
 
 def _end(stored: Position) -> _End:
     lookup = (stored["found_offset"], stored["found_ms"]) if "found_ms" in stored else None
-    return _End(stored["end"], stored.get("timestamp_ms"), stored.get("valid_ms"), lookup)
+    return _End(
+        stored["end"],
+        stored.get("timestamp_ms"),
+        stored.get("valid_ms"),
+        lookup,
+        stored.get("leader_epoch"),
+    )
 
 
 def _flat(end: _End) -> Position:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import cast
 
 from barnabas.host.files.file import HostFile, ScratchPool
@@ -14,6 +16,7 @@ from barnabas.ports import File
 
 FILE_MODE = 0o644
 """What Kafka's JVM creates under the usual umask."""
+FS_IOC_GETVERSION = 0x8008_7601
 
 
 class HostDisk:
@@ -115,6 +118,15 @@ class HostDisk:
         """(device, inode) of a file: a copy has others, and a link has the same."""
         status = os.stat(path)
         return status.st_dev, status.st_ino
+
+    def inode_generation(self, path: str) -> int:
+        """Differs between files that had the same inode; 0 if the file system does not say."""
+        if sys.platform == "linux":
+            import fcntl
+
+            with open(path, "rb") as file, suppress(OSError):
+                return int.from_bytes(fcntl.ioctl(file, FS_IOC_GETVERSION, bytes(8)), "little")
+        return 0
 
     def changed_ns(self, path: str) -> int:
         """A file's ctime, which no copy of the file keeps; 0 if the disk has none."""

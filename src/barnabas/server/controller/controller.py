@@ -30,7 +30,12 @@ from barnabas.server.metadata.controller.registration import (
     register_controller,
 )
 from barnabas.server.metadata.controller.replica_directories import assign_replicas
-from barnabas.server.metadata.controller.restored import Floors, skip_ahead, skip_unknown
+from barnabas.server.metadata.controller.restored import (
+    Floors,
+    skip_ahead,
+    skip_at_cold_start,
+    skip_unknown,
+)
 from barnabas.server.metadata.controller.sessions import BrokerSessions
 from barnabas.server.metadata.tags import (
     HANDOVER,
@@ -248,9 +253,15 @@ class Controller:
             self.sessions.end(former.id)
         if former is not None and self._is_own(former.id, former.epoch):
             self.sessions.touch(former.id, former.epoch, image.provenance.offset, self._now_ms())
-        return register_broker(
+        restarts = former is not None and request.incarnation_id != former.incarnation_id
+        cold = restarts and not any(map(self.sessions.heartbeats, image.cluster.brokers))
+        decision = register_broker(
             image, self._settings, self.sessions, request, version=version, now_ms=self._now_ms()
         )
+        if not cold:
+            return decision
+        skip = skip_at_cold_start(image, self._node.ports.random.below)
+        return decision._replace(records=[*decision.records, skip])
 
     def _is_own(self, broker_id: int, epoch: int) -> bool:
         return broker_id == self._node.node_id and epoch == self._node.broker_epoch

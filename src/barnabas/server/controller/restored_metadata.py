@@ -12,7 +12,7 @@ from functools import partial
 from shlex import quote
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.controller.seen_metadata import note_seen, read_seen, rollback
+from barnabas.server.controller.seen_metadata import is_put_back, note_seen, read_seen, rollback
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import TopicPartition, decode_partition_metadata, read_file
 from barnabas.server.log.directory import BadDirectory
@@ -68,6 +68,8 @@ class MetadataGuard:
         self._continued: dict[str, Seen] = {}
         #: The last position of an earlier process.
         self.former = Seen()
+        #: Whether a log directory's files were replaced by copies since.
+        self.put_back = False
         #: What the registration asks the controller to skip, after a restore.
         self.floors: Floors | None = None
         self._seen = self._written = Seen()
@@ -95,6 +97,7 @@ class MetadataGuard:
         found = [each for each in files if each is not None]
         if not found:
             return
+        self.put_back = await node.executor.run(lambda: any(map(is_put_back, homes)))
         seen = max(found, key=lambda each: (generation(each.next_producer_id), each.offset))
         oldest = min(generation(each.next_producer_id) for each in found)
         current = generation(node.image.producer_ids.next_producer_id)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.directory import BadDirectory, LogDirectory, make_durable_dirs
 from barnabas.server.log.errors import LogDamaged
+from barnabas.server.log.names import TEMPORARY
 from barnabas.server.metadata_store.kraft.kraft import METADATA_DIRECTORY
 from barnabas.server.metadata_store.kraft.metadata_files import (
     COMMITTED_OFFSET,
@@ -78,8 +79,23 @@ def read_seen(directory: LogDirectory) -> Seen | None:
 
 def write_seen(directory: LogDirectory, seen: Seen) -> None:
     """Durable when this returns. Raises OSError."""
-    content = json.dumps(seen._asdict()).encode() + b"\n"
-    replace_file(directory.disk, f"{directory.path}/{SEEN_METADATA}", content)
+    disk, path = directory.disk, f"{directory.path}/{SEEN_METADATA}"
+    disk.open(path + TEMPORARY, create=True).close()
+    fields = {**seen._asdict(), "inode_generation": disk.inode_generation(path + TEMPORARY)}
+    replace_file(disk, path, json.dumps(fields).encode() + b"\n")
+
+
+def is_put_back(directory: LogDirectory) -> bool:
+    """Whether the file's content was first written to another file.
+
+    Each run writes a new file, so this shows a copy that got the original's inodes, and `rsync`.
+    """
+    disk, path = directory.disk, f"{directory.path}/{SEEN_METADATA}"
+    try:
+        written = json.loads(read_file(disk, path, MAX_BYTES) or b"")["inode_generation"]
+        return bool(written) and disk.inode_generation(path) not in (0, written)
+    except (OSError, LogDamaged, ValueError, KeyError, TypeError):
+        return False
 
 
 def note_seen(directories: Iterable[LogDirectory], seen: Seen) -> None:

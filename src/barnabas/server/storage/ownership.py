@@ -169,11 +169,11 @@ class Ownership:
         self.owned = self.owned._replace(voters=tuple(kept))
         return moved
 
-    def depart(self, since_ms: int) -> Departure:
+    def depart(self, since_ms: int, leader_epoch: int = -1) -> Departure:
         """Record that what was written after `since_ms` (0 if unknown) may be lost."""
         known, now_ms = self.owned.rollbacks, self._ports.clock.wall_ms()
         history, parent = self._ports.random.bytes(8).hex(), known[-1].history if known else ""
-        new = Departure(history, parent, since_ms or now_ms, (), now_ms)
+        new = Departure(history, parent, since_ms or now_ms, (), now_ms, leader_epoch)
         self.owned = self.owned._replace(rollbacks=(*known, new)[-MAX_ROLLBACKS:])
         return new
 

@@ -225,6 +225,11 @@ class SimDisk:
         """(device, inode) of a file: a copy has others, and a link has the same."""
         return 0, self._existing(path)
 
+    def inode_generation(self, path: str) -> int:
+        """This disk keeps none."""
+        self._existing(path)
+        return 0
+
     def changed_ns(self, path: str) -> int:
         """This disk keeps no ctime."""
         self._existing(path)

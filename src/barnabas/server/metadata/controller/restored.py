@@ -13,17 +13,23 @@ from typing import Final, NamedTuple
 
 from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.controller.log_comparison import is_compared
-from barnabas.server.metadata.controller.producer_ids import LAST_ID
+from barnabas.server.metadata.controller.producer_ids import BLOCK_SIZE, LAST_ID
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.image.configs import TOPIC
 from barnabas.server.metadata.image.partition import NO_LEADER
 from barnabas.server.metadata.record_types import ProducerIdsRecord
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.lineage import GENERATION_BITS, Departure, first_unused_id, generation
+from barnabas.wire.lineage import (
+    GENERATION_BITS,
+    ROLLBACK_EPOCHS,
+    Departure,
+    first_unused_id,
+    generation,
+)
 from barnabas.wire.message import Message
 
 #: Leader epochs skip this many, for elections that the reporting broker has missed.
-EPOCH_MARGIN: Final = 1_000
+EPOCH_MARGIN: Final = ROLLBACK_EPOCHS
 #: Producer ids skip at least this many where nothing shows how many were used.
 ID_MARGIN: Final = 1 << 24
 #: Leader epochs skip one for each second that a rollback may have lost, up to this many.
@@ -72,6 +78,17 @@ def encode_lost_time(departure: Departure) -> bytes:
     return max(departure.noticed_ms - departure.time_ms, 0).to_bytes(8)
 
 
+def _highest_epoch(image: MetadataImage) -> int:
+    epochs = (p.leader_epoch for t in image.topics.by_id.values() for p in t.partitions.values())
+    return max((each for each in epochs if each < MAX_FLOOR_EPOCH // 2), default=0)
+
+
+def departure_epoch(image: MetadataImage, floors: Floors | None) -> int:
+    """A leader epoch above those of the old history, and below those that `skip_unknown` gives out."""
+    seen = floors.leader_epoch if floors and floors.restored else 0
+    return max(_highest_epoch(image), seen) + EPOCH_MARGIN // 2
+
+
 def skip_unknown(
     image: MetadataImage,
     lost_ms: int,
@@ -81,20 +98,30 @@ def skip_unknown(
     """All nodes may have gone back to copies, while clients keep the ids and epochs that they got since.
 
     A running consumer finds the point of departure only if the new leader epoch is above all that it
-    has seen (KIP-320). Both skips differ when the same copies are used again.
+    has seen (KIP-320). All partitions get the same one, so that one number marks all points of
+    departure. Both skips differ when the same copies are used again.
     """
     version, elr = image.features.version, image.features.elr_enabled
-    skip = min(first_unused_id(0, 0, lost_ms, per_second=1), MAX_EPOCH_SKIP)
+    epoch = _highest_epoch(image) + min(
+        first_unused_id(0, 0, lost_ms, per_second=1), MAX_EPOCH_SKIP
+    )
     records: list[Message] = []
     for topic in image.topics.by_id.values():
         for index, each in topic.partitions.items():
             if not is_alive(each.leader) and each.leader_epoch < MAX_FLOOR_EPOCH // 2:
-                after = each._replace(
-                    leader_epoch=each.leader_epoch + skip, partition_epoch=each.partition_epoch + 1
-                )
+                after = each._replace(leader_epoch=epoch, partition_epoch=each.partition_epoch + 1)
                 records.append(after.record(topic.id, index, version, elr))
     first = max(image.producer_ids.next_producer_id, 0) + ID_MARGIN + below(16 * ID_MARGIN)
     return Decision([*records, ProducerIdsRecord(-1, -1, first)], None, atomic=False)
+
+
+def skip_at_cold_start(image: MetadataImage, below: Callable[[int], int]) -> ProducerIdsRecord:
+    """Volume snapshots of all nodes look like a restart, so each restart of all skips ids at random.
+
+    A new producer with a running one's id would have its batches dropped as repeats.
+    """
+    first = max(image.producer_ids.next_producer_id, 0) + BLOCK_SIZE + below(ID_MARGIN)
+    return ProducerIdsRecord(-1, -1, first)
 
 
 def skip_ahead(
