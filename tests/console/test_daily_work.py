@@ -68,9 +68,16 @@ def test_payloads_are_listed_filtered_and_downloaded(page, api, tmp_path):
     assert "envelope" not in page.text("tbody")
     assert api("records", topic="orders", search="envelope")["records"] == []
     assert "Write a filter" in api.error("records", topic="orders", where="n = 1 or n = 2")
+    for mode in ("&live=on", ""):
+        page.open(f"topics/orders?where=n < 0 and to.ctiy = Rome&columns=n,City,zip{mode}")
+        page.shows('has the field "to.ctiy". Did you mean "to.city"?', ".warning")
+        page.shows('"City". Did you mean "to.city"?', ".warning")
+        assert '"n"' not in page.text(".warning")
+    page.picture("missing-fields")
     page.open("topics/orders?where=to.city = Zürich and n < 900&columns=n,to.city")
     page.shows("898\tZürich", "tbody")
     page.shows("not searched yet")
+    assert not page.all(".warning")
     page.picture("columns")
     saving = {"behavior": "allow", "downloadPath": str(tmp_path)}
     page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", saving)

@@ -6,7 +6,7 @@ import math
 import pytest
 
 from barnabas.console.errors import ConsoleError
-from barnabas.console.fields import conditions, field
+from barnabas.console.fields import MissingFields, conditions, field
 
 ORDER = {"n": 200, "items": [{"sku": 'a "NaN"'}], "first name": "Ann", "a[0]": 1, "a": [2]}
 
@@ -32,6 +32,15 @@ def test_a_number_is_ordered_as_text_only_in_quotes(number):
     with pytest.raises(ConsoleError, match="to compare text"):
         conditions(f"n > {number}")
     assert conditions(f'n > "{number}"')[0].holds(json.dumps(ORDER))
+
+
+def test_a_field_is_missing_until_any_value_has_it():
+    missing = MissingFields(["rare", "items[0].sk"])
+    assert missing.suggestions() is None
+    missing.check(iter(["text", *[json.dumps(ORDER)] * 100, '{"rare": null}']))
+    assert {path: near[0] for path, near in missing.suggestions().items()} == {
+        "items[0].sk": "items.0.sku"
+    }
 
 
 def test_dates_and_codes_need_no_quotes():

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import difflib
 import operator
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -31,6 +33,9 @@ _LIKE_A_NUMBER: Final = re.compile(r"[-+]?[\d.,]+")
 #: Python's `json.dumps` writes these words, which JSON lacks. Strings match only to be skipped.
 _NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(NaN|-?Infinity)')
 _INDEX: Final = re.compile(r"\[(\d+)\]")
+_SAMPLE_VALUES: Final = 50
+_SAMPLE_PATHS: Final = 500
+_PATH_CHARS: Final = 200
 
 
 def members(text: str) -> dict[str, str]:
@@ -73,6 +78,45 @@ def _field(text: str, path: str) -> str | None:
     with suppress(ValueError):
         return msgspec.json.decode(found[path], type=str)
     return found[path]
+
+
+def _paths(text: str) -> Iterator[str]:
+    """The paths of a value's fields, outer ones first."""
+    pending = [("", text)]
+    while pending:
+        prefix, text = pending.pop(0)
+        for name, inner in islice(members(text).items(), 1 if text[:1] == "[" else None):
+            if len(path := prefix + name) <= _PATH_CHARS:
+                yield path
+                pending.append((f"{path}.", inner))
+
+
+class MissingFields:
+    """Those of `paths` that no value has had so far. A field that is null is not missing."""
+
+    def __init__(self, paths: Iterable[str]) -> None:
+        self._missing = list(paths)
+        self._known: set[str] = set()
+        self._values = 0
+
+    def check(self, values: Iterator[str]) -> None:
+        """Read `values` for as long as a field is missing."""
+        while self._missing and (text := next(values, None)) is not None:
+            self._missing = [path for path in self._missing if field(text, path) is None]
+            self._values += 1
+            if self._missing and self._values <= _SAMPLE_VALUES:
+                self._known.update(islice(_paths(text), _SAMPLE_PATHS - len(self._known)))
+
+    def suggestions(self) -> dict[str, list[str]] | None:
+        """Each missing field with similar ones of the first values. None if no value was read."""
+        return {path: self._similar(path) for path in self._missing} if self._values else None
+
+    def _similar(self, path: str) -> list[str]:
+        known = sorted(self._known)
+        names = {each.rpartition(".")[2].lower(): each for each in known}
+        names |= {each.lower(): each for each in known}
+        near = difflib.get_close_matches(path.lower(), names)
+        return list(dict.fromkeys(names[each] for each in near))
 
 
 class Condition(NamedTuple):

@@ -176,7 +176,8 @@ class Browser:
         """Records of the partitions in `ends`, a cursor if there are more to look at, and the ends."""
         self._decoder.check(request.key_format)
         self._decoder.check(request.value_format)
-        fields.conditions(request.where)
+        filtered = [each.path for each in fields.conditions(request.where)]
+        missing = fields.MissingFields(filtered + request.columns)
         now_ms = wall_ms()
         start = pinned(parse_start(request.start or "beginning", request.zone), now_ms)
         until = parse_start(request.until or "end", request.zone)
@@ -196,7 +197,7 @@ class Browser:
                 highs = offsets_at(consumer, self._settings, until, lows, ends)
             stops = highs if request.start else resumed(request.after, lows)
             at = resumed(request.cursor, lows if request.start else highs)
-            found, scanned = self._scan(consumer, request, times, at, stops)
+            found, scanned = self._scan(consumer, request, times, at, stops, missing)
         forward = bool(request.start)
         merged = heapq.merge(*found.values(), key=lambda r: r["timestamp"], reverse=not forward)
         records = list(islice(merged, request.limit))
@@ -207,13 +208,20 @@ class Browser:
         return {
             "records": records,
             "scanned": scanned,
+            "missing": missing.suggestions(),
             "left": sum(abs(at[name] - stops[name]) for name in at),
             "cursor": None if at == stops else {name[1]: offset for name, offset in at.items()},
             "ends": (request.after or {}) | {name[1]: offset for name, offset in ends.items()},
         }
 
     def _scan(
-        self, consumer: Consumer, request: Browse, times: TimeRange, at: Offsets, stops: Offsets
+        self,
+        consumer: Consumer,
+        request: Browse,
+        times: TimeRange,
+        at: Offsets,
+        stops: Offsets,
+        missing: fields.MissingFields,
     ) -> tuple[dict[tuple[str, int], list[dict[str, Any]]], int]:
         """Move `at` towards `stops` in growing windows, until the page is certain or time is up.
 
@@ -235,7 +243,7 @@ class Browser:
                 for batch in batches:
                     scanned += len(batch)
                     name = batch.topic, batch.partition
-                    matches, kept = self._matches(batch, request, times), window[name]
+                    matches, kept = self._matches(batch, request, times, missing), window[name]
                     if forward or name not in edges:
                         edges[name] = batch.timestamps[-1 if forward else 0]
                     chosen = matches[: most - len(kept)] if forward else matches[-most:]
@@ -249,7 +257,9 @@ class Browser:
                 break
         return found, scanned
 
-    def _matches(self, batch: Batch, request: Browse, times: TimeRange) -> list[int]:
+    def _matches(
+        self, batch: Batch, request: Browse, times: TimeRange, missing: fields.MissingFields
+    ) -> list[int]:
         wanted = _comparable(request.search)
 
         def texts(at: int) -> Iterator[str]:
@@ -266,6 +276,7 @@ class Browser:
             return any(wanted in each for text in texts(at) for each in _spellings(text))
 
         inside = [at for at, timestamp in enumerate(batch.timestamps) if times.holds(timestamp)]
+        missing.check(self._payload(batch, at, request) for at in inside)
         if conditions := fields.conditions(request.where):
             values = ((at, self._payload(batch, at, request)) for at in inside)
             inside = [at for at, text in values if all(each.holds(text) for each in conditions)]

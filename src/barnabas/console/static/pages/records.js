@@ -52,10 +52,21 @@ function recordTable(request, records, none) {
   return [problem && h(".warning", `Some records did not decode: ${problem}`), table(columns, records, { none, onclick: (record) => show(request, record).catch((error) => toast(error.message, true)) })];
 }
 
+/** The fields that both responses miss, each with similar names. A response that searched no record has null. */
+function stillMissing(before, now) {
+  if (!before || !now) return before ?? now;
+  return Object.fromEntries(Object.entries(before).filter(([path]) => Object.hasOwn(now, path)).map(([path, near]) => [path, near.length ? near : now[path]]));
+}
+
+function missingNote(missing) {
+  const lines = Object.entries(missing ?? {}).map(([path, near]) => `None of the searched records has the field "${path}". ${near.length ? `Did you mean "${near.join('" or "')}"?` : "Filters and columns take fields of a JSON value."}`);
+  return lines.length > 0 && h(".warning", lines.join("\n"));
+}
+
 /** A search goes on by itself until the page is full, the topic ends, or it is stopped. */
 function paged(request) {
   const searches = Boolean(request.search || request.where);
-  let [cursors, topic_id, partial, stopped, calls] = [[null], null, null, false, 0];
+  let [cursors, topic_id, partial, stopped, calls, missing] = [[null], null, null, false, 0, null];
   return live(async (element) => {
     const before = partial ?? { records: [], scanned: 0, cursor: cursors.at(-1) };
     const call = ++calls;
@@ -63,8 +74,9 @@ function paged(request) {
     if (!stopped) {
       page = await api("records", { ...request, cursor: before.cursor, topic_id, limit: PAGE_ROWS - before.records.length });
       if (call !== calls) return null; // a later reload has drawn the page
-      if (page.topic_id !== topic_id) [cursors, topic_id] = [[null], page.topic_id];
+      if (page.topic_id !== topic_id) [cursors, topic_id, missing] = [[null], page.topic_id, null];
       else page = { ...page, records: [...before.records, ...page.records], scanned: before.scanned + page.scanned };
+      missing = stillMissing(missing, page.missing);
     }
     const running = !stopped && Boolean(page.cursor) && page.records.length < PAGE_ROWS;
     partial = page;
@@ -75,19 +87,20 @@ function paged(request) {
     const actions = running
       ? [h("progress", { value: page.scanned, max: page.scanned + page.left }), button("Stop", "small", () => ((stopped = true), element.reload()))]
       : [button("Download", "small", () => download(request)), cursors.length > 1 && turn("Back", () => cursors.pop()), page.cursor && turn(searches ? "Search further" : "Next", () => cursors.push(page.cursor))];
-    return card([h("span.muted", summary, searches && progress), h(".row.end", actions)], offlineNote(page.offline, OFFLINE), recordTable(request, page.records, page.cursor ? "No match so far." : "No records."));
+    return card([h("span.muted", summary, searches && progress), h(".row.end", actions)], offlineNote(page.offline, OFFLINE), missingNote(missing), recordTable(request, page.records, page.cursor ? "No match so far." : "No records."));
   }, 0);
 }
 
 function following(request) {
-  let [records, after, skipped, topic_id] = [[], null, false, null];
+  let [records, after, skipped, topic_id, missing] = [[], null, false, null, null];
   return live(async () => {
     const page = await api("records", { ...request, after, topic_id });
-    if (page.topic_id !== topic_id) [records, after, skipped, topic_id] = [[], null, false, page.topic_id];
+    if (page.topic_id !== topic_id) [records, after, skipped, topic_id, missing] = [[], null, false, page.topic_id, null];
+    missing = stillMissing(missing, page.missing);
     skipped ||= Boolean(after && page.cursor);
     [records, after] = [[...page.records, ...records].slice(0, TAIL_ROWS), page.ends];
     const note = skipped ? "Live. Records arrive faster than the page shows them, so some are skipped." : "Live, newest first";
-    return card(h("span.muted", note), offlineNote(page.offline, OFFLINE), recordTable(request, records, "Waiting for records…"));
+    return card(h("span.muted", note), offlineNote(page.offline, OFFLINE), missingNote(missing), recordTable(request, records, "Waiting for records…"));
   }, 700);
 }
 
