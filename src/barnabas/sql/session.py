@@ -221,7 +221,6 @@ class Session:
             sql = views.with_topic_list(cursor, sql, self._admin.list_topics)
             query = _Query(cursor, sql, times, keep_unparsed, limited(cursor, sql))
             omitted = self._omitted(query, key_format)
-            ordered = text_numbers.ordered_columns(cursor, sql)
             for topic, topic_id in self._topics(views.table_names(cursor, sql)).items():
                 wanted = _Selection(topic, start, until, key_format, value_format, omitted)
                 names, offline = self._partitions(topic, skip_offline)
@@ -233,6 +232,8 @@ class Session:
                     unparsed[topic] = count
                     warnings.append(warning)
                 warnings += _warnings(spool, offline, sql)
+            ordered = text_numbers.ordered_columns(cursor, sql)
+            for spool in spools:
                 warnings += text_numbers.warnings(cursor, spool, ordered)
             for key in list(self._spools)[: -max(_MAX_SPOOLS, len(spools))]:
                 self._drop(key)

@@ -75,6 +75,11 @@ def with_topic_list(connection: Any, sql: str, topics: Callable[[], Iterable[str
     for node in listings:
         node.clear()
         node.update(table)
+    return unparse(connection, tree)
+
+
+def unparse(connection: Any, tree: Any) -> str:
+    """The SQL of a syntax tree."""
     return str(
         connection.execute("select json_deserialize_sql(?)", [json.dumps(tree)]).fetchall()[0][0]
     )
