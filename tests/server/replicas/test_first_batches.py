@@ -11,8 +11,8 @@ from tests.sim.replica_faults import in_trio
 pytestmark = pytest.mark.simulated
 
 
-async def after_a_change_of_leaders(trio):
-    """A session with the new leader, and three batches of a producer that it does not know."""
+async def after_a_change_of_leaders(trio, count=3):
+    """A session with the new leader, and batches of a producer that it does not know."""
     await trio.create()
     await trio.write(1, 10)
     me = await trio.sessions[2].identity()
@@ -20,7 +20,7 @@ async def after_a_change_of_leaders(trio):
     assert await trio.cluster.until(lambda: trio.state.leader in (2, 3))
     await trio.seconds_until_writable()
     session = trio.sessions[trio.state.leader]
-    return session, [session.batch(b"%d" % at, base_sequence=at, **me) for at in range(3)]
+    return session, [session.batch(b"%d" % at, base_sequence=at, **me) for at in range(count)]
 
 
 def test_no_batch_overtakes_one_that_the_former_leader_refused():
@@ -48,13 +48,15 @@ def test_a_producer_whose_state_has_expired_goes_on_after_one_retry():
 @pytest.mark.parametrize("filled", [True, False])
 def test_a_known_producer_learns_of_a_gap_only_if_its_retry_leaves_it_too(filled):
     async def scenario(trio):
-        session, (first, second, third) = await after_a_change_of_leaders(trio)
+        session, (first, second, third, _, fifth) = await after_a_change_of_leaders(trio, 5)
         assert (await session.produce("t", first)).error_code == ErrorCode.NONE
         assert (await session.produce("t", third)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
         if filled:
             assert (await session.produce("t", second)).error_code == ErrorCode.NONE
         expected = ErrorCode.NONE if filled else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
         assert (await session.produce("t", third)).error_code == expected
+        codes = [(await session.produce("t", fifth)).error_code for _ in range(2)]
+        assert codes == [ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
 
     in_trio(scenario)
 
@@ -63,8 +65,10 @@ def batch_of(producer, sequence):
     return build_batch([(None, b"", 0, ())], producer_id=producer, base_sequence=sequence)
 
 
-def is_refused(refused, producer, sequence, now_ms):
-    return refused.is_first_attempt("t", 0, read_header(batch_of(producer, sequence)), now_ms)
+def is_refused(refused, producer, sequence, now_ms, expected=-1):
+    return refused.is_first_attempt(
+        "t", 0, read_header(batch_of(producer, sequence)), expected, now_ms
+    )
 
 
 def test_a_full_table_lets_no_batch_overtake_and_every_producer_gets_its_turn():
@@ -86,6 +90,14 @@ def test_only_the_lowest_batch_passes_unless_its_producer_has_given_it_up():
     assert [is_refused(refused, 1, at, 0) for at in (2, 1, 2, 2, 1)] == [True] * 4 + [False]
     assert is_refused(refused, 2, 1, 0)
     assert [is_refused(refused, 2, 2, RETRY_MS) for _ in range(2)] == [True, False]
+
+
+def test_a_refused_batch_holds_back_later_ones_until_it_is_stored():
+    refused = RefusedBatches()
+    assert is_refused(refused, 1, 3, 0, expected=1)
+    assert all(is_refused(refused, 1, 5, 0, expected) for expected in (2, 2, 3, 3, 4))
+    assert not is_refused(refused, 1, 5, 0, expected=4)
+    assert [is_refused(refused, 2, at, 0, expected=8) for at in (1, 9, 1)] == [True, True, False]
 
 
 def test_no_batch_overtakes_a_refusal_that_was_pushed_out_of_the_table():

@@ -339,11 +339,15 @@ def _may_overtake(
     refused = appending.refused_batches
     if refused.precede(hosted.index, header):
         return True
+    entry = hosted.log.producers.producers.get(header.producer_id)
+    expected = entry.next_sequence if entry and entry.epoch == header.producer_epoch else -1
     return (
         (unknown or bool(hosted.replica.followers))
         and header.base_sequence > 0
         and (hosted.replica.leader_epoch > 0 or refused.overflowed)
-        and refused.is_first_attempt(hosted.topic, hosted.index, header, appending.node.coarse_ms)
+        and refused.is_first_attempt(
+            hosted.topic, hosted.index, header, expected, appending.node.coarse_ms
+        )
     )
 
 

@@ -28,10 +28,11 @@ RETRY_MS: Final = 30_000
 
 
 class _Attempt(NamedTuple):
-    """The lowest sequence with which a producer was refused, and when."""
+    """The lowest sequence with which a producer was refused, when, and which one the log expected."""
 
     sequence: int
     at_ms: int
+    expected: int
 
 
 class RefusedBatches:
@@ -69,18 +70,24 @@ class RefusedBatches:
             del self._successors[key]
         return found
 
-    def is_first_attempt(self, topic: str, index: int, header: BatchHeader, now_ms: int) -> bool:
+    def is_first_attempt(
+        self, topic: str, index: int, header: BatchHeader, expected: int, now_ms: int
+    ) -> bool:
         """Whether a batch that does not continue a known sequence has to be refused.
 
         A producer sends its oldest batch first. If the lowest one that was refused comes back and still
         does not fit, no earlier one will come: the state has expired, or the gap is real. An attempt that
         cannot be remembered is refused too. An entry is free again after `RETRY_MS` at the latest.
+
+        `expected` is the producer's next sequence in the log, or -1. Once it has moved past the refused
+        batch, that batch is stored, and a later one leaves a new gap.
         """
         attempts, sequence = self._attempts, header.base_sequence
         key = topic, index, header.producer_id, header.producer_epoch
         known = attempts.get(key)
         if known is not None:
-            if sequence > known.sequence and now_ms - known.at_ms < RETRY_MS:
+            stored = expected != known.expected and known.sequence < expected < sequence
+            if sequence > known.sequence and not stored and now_ms - known.at_ms < RETRY_MS:
                 return True
             del attempts[key]
             if sequence == known.sequence:
@@ -90,5 +97,5 @@ class RefusedBatches:
             if now_ms - attempts[oldest].at_ms < RETRY_MS:
                 return True
             del attempts[oldest]
-        attempts[key] = _Attempt(sequence, now_ms)
+        attempts[key] = _Attempt(sequence, now_ms, expected)
         return True
