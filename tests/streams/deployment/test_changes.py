@@ -7,6 +7,8 @@ from collections import UserList
 
 import pytest
 
+from barnabas.cli.common.exits import Exit, Failure
+from barnabas.cli.streams.command import _wait_until_deleted
 from barnabas.serialization import Json, String
 from barnabas.streams import JoinWindows, StreamsBuilder
 from tests.streams.deployment.shop import (
@@ -118,7 +120,7 @@ async def test_a_changed_reducer_is_refused_or_else_reported(shop, caplog):
 
 @in_shop
 async def test_a_key_function_that_changes_only_text_is_reported(shop, caplog):
-    for key in (lambda k, v: k.strip(), lambda key, _: key.strip(), lambda k, v: k.lower()):
+    for key in (lambda k, _v: k.strip(), lambda key, _: key.strip(), lambda k, _v: k.lower()):
         assert "keys from a changed function" not in caplog.text
         await shop.sell()
         await shop.run(lambda stream, key=key: stream.group_by(key, key=String()).count())
@@ -266,6 +268,16 @@ async def test_a_manifest_that_is_deleted_under_a_running_application_is_written
     await shop.sim.settle()
     await shop.expect(2)
     assert "filled by 'count'" in await shop.refusal(total(store="n"))
+
+
+@in_shop
+async def test_a_reset_names_the_topics_that_a_broker_still_lists(shop):
+    sim = shop.sim
+    await shop.admin("delete_topics", ["out"])
+    await sim.client(_wait_until_deleted(sim.cluster, ["out"]))
+    with pytest.raises(Failure, match=r"broker \d+ still lists in\.\nDon't start") as raised:
+        await sim.client(_wait_until_deleted(sim.cluster, ["in", "out"]))
+    assert raised.value.code == Exit.TIMED_OUT
 
 
 @in_shop

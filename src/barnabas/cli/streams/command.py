@@ -297,13 +297,28 @@ async def _wait_until_deleted(cluster: Cluster, topics: list[str]) -> None:
     )
     clock = cluster.ports.clock
     deadline = clock.monotonic_ms() + DELETION_WAIT_MS
+    remaining = []
+    await cluster.retrying(cluster.refresh)
     for node in list(cluster.metadata.nodes):
         with suppress(ClientError):  # A broker that is down learns of it before it serves again.
-            while topics and clock.monotonic_ms() < deadline:
+            while topics:
                 response = await cluster.ask(request, MetadataResponse, node=node)
-                if not any(topic.partitions for topic in response.topics):
+                listed = [str(topic.name) for topic in response.topics if topic.partitions]
+                if not listed:
+                    break
+                if clock.monotonic_ms() >= deadline:
+                    remaining.append(f"broker {node} still lists {', '.join(listed)}")
                     break
                 await clock.sleep(50)
+    if remaining:
+        raise Failure(
+            f"The offsets are reset and the deletion was accepted, but after "
+            f"{DELETION_WAIT_MS // 1000} s {'; '.join(remaining)}.",
+            Exit.TIMED_OUT,
+            "Don't start the application until `barnabas topics list` no longer shows them. "
+            "If they stay, check the broker's connection to the controller. If a client has created "
+            "them again, stop it and repeat the reset.",
+        )
 
 
 async def _execute(admin: Admin, application_id: str, plan: _Plan) -> None:
