@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple, SupportsIndex, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 TopicPartition: TypeAlias = tuple[str, int]
 
@@ -33,7 +33,7 @@ def checked_partition(name: object) -> TopicPartition:
     """`name` as (topic, number). Raises `TypeError` or `ValueError` for anything else."""
     if isinstance(name, tuple | list) and len(name) == 2:
         topic, number = name
-        if isinstance(topic, str) and isinstance(number, SupportsIndex):
+        if isinstance(topic, str) and hasattr(number, "__index__"):
             if not 0 <= number.__index__() < 1 << 31:
                 raise ValueError(f"{topic}: {number} is not a partition number")
             return topic, number.__index__()
@@ -55,7 +55,7 @@ def checked_offsets(offsets: Offsets) -> dict[TopicPartition, OffsetAndMetadata]
     for given, at in offsets.items():
         name = checked_partition(given)
         offset, metadata, epoch = at if isinstance(at, OffsetAndMetadata) else (at, "", -1)
-        if not isinstance(offset, SupportsIndex) or not isinstance(metadata, str | None):
+        if not hasattr(offset, "__index__") or not isinstance(metadata, str | None):
             raise TypeError(f"{name[0]}-{name[1]}: {at!r} is not a number or an OffsetAndMetadata")
         if not 0 <= offset.__index__() < 1 << 63:
             raise ValueError(f"{name[0]}-{name[1]}: {offset} is not a valid offset")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import compress, count, repeat
 from operator import is_
-from typing import Any, Final, NamedTuple, SupportsIndex, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from barnabas.records.record import Headers
 
@@ -26,9 +26,10 @@ def check_topic(topic: object) -> None:
 
 def as_partition(partition: object) -> int:
     """The number of a partition, numpy's too. Raises `TypeError`."""
-    if not isinstance(partition, SupportsIndex):
+    if not hasattr(partition, "__index__"):
         raise TypeError(f"partition: expected a number of type int, not {type(partition).__name__}")
-    return partition.__index__()
+    number: int = partition.__index__()
+    return number
 
 
 def as_time(timestamp_ms: object) -> int:
@@ -38,7 +39,7 @@ def as_time(timestamp_ms: object) -> int:
             raise TypeError(
                 "timestamp: expected a whole number of ms, such as int(time.time() * 1000)"
             )
-        if not isinstance(timestamp_ms, SupportsIndex):
+        if not hasattr(timestamp_ms, "__index__"):
             raise TypeError(
                 f"timestamp: expected a number of type int, not {type(timestamp_ms).__name__}"
             )
