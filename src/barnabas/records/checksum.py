@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from importlib.machinery import PathFinder
 from importlib.util import find_spec, module_from_spec
+from typing import Protocol
 from zlib import crc32
 
 from barnabas.wire.primitives import Buffer
 
 
-def _load() -> Callable[[Buffer], int]:
+class _Checksum(Protocol):
+    def __call__(self, data: Buffer, value: int = 0, /) -> int:
+        """`value` is the checksum of the bytes before `data`."""
+
+
+def _load() -> _Checksum:
     """The function of the package's extension module.
 
     Its `__init__` imports importlib.metadata, email and a command line of its own, a tenth of the
@@ -23,7 +28,7 @@ def _load() -> Callable[[Buffer], int]:
         raise ImportError("the crc32c package is not installed")
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
-    function: Callable[[Buffer], int] = module.crc32c
+    function: _Checksum = module.crc32c
     return function
 
 

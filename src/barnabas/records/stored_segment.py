@@ -77,28 +77,20 @@ class ObjectDigest:
     def __init__(self, block_bytes: int = BLOCK_BYTES) -> None:
         self._block_bytes = block_bytes
         self._checksums: list[int] = []
-        self._tail = bytearray()
         self.size = 0
 
     def update(self, data: Buffer) -> None:
         """Add the next piece."""
         block, view = self._block_bytes, memoryview(data)
-        self.size += len(view)
         while view:
-            taken = block - len(self._tail)
-            piece, view = view[:taken], view[taken:]
-            if len(piece) == block:
-                self._checksums.append(crc32c(piece))
-                continue
-            self._tail += piece
-            if len(self._tail) == block:
-                self._checksums.append(crc32c(self._tail))
-                self._tail.clear()
+            filled = self.size % block
+            piece, view = view[: block - filled], view[block - filled :]
+            self._checksums.append(crc32c(piece, self._checksums.pop() if filled else 0))
+            self.size += len(piece)
 
     def finish(self, key: str) -> StoredObject:
         """The description of all pieces so far."""
-        last = [crc32c(self._tail)] if self._tail else []
-        return StoredObject(key, self.size, self._block_bytes, (*self._checksums, *last))
+        return StoredObject(key, self.size, self._block_bytes, tuple(self._checksums))
 
 
 class EpochStart(NamedTuple):

@@ -88,6 +88,7 @@ class FolderStore:
                 file.writelines(chunks)
                 file.flush()
                 os.fsync(file.fileno())
+                _drop_from_cache(file.fileno())
             for attempts_left in reversed(range(_ATTEMPTS)):
                 try:
                     _make_folders(os.path.dirname(path), self._mode)
@@ -112,6 +113,13 @@ class FolderStore:
                     if os.stat(path).st_mtime < time.time() - ABANDONED_AFTER_S:
                         os.unlink(path)
         return folder
+
+
+def _drop_from_cache(descriptor: int) -> None:
+    """Objects are rarely read, and would push a broker's logs out of the page cache."""
+    if hasattr(os, "posix_fadvise"):
+        with contextlib.suppress(OSError):
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _make_folders(path: str, mode: int) -> None:
