@@ -4,6 +4,7 @@ import shutil
 import sqlite3
 import time
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -14,7 +15,15 @@ from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode
 from tests.backup.support import SMALL
-from tests.connect.workers import Counter, LocalWorker, eventually, produce, read_topic, unique
+from tests.connect.workers import (
+    Counter,
+    LocalWorker,
+    create_topic,
+    eventually,
+    produce,
+    read_topic,
+    unique,
+)
 
 ACLS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -214,3 +223,62 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
         config["on.topic.restore"] = "resume"
     assert store([6], 6) is None
     assert sql("SELECT n FROM t ORDER BY n") == [0, 1, 2, 4, 5, 6]
+
+
+class Stepper:
+    """A source that runs throughout, and writes ten numbers for each call of `write`."""
+
+    def __init__(self, address, settings):
+        topics = self.topics = []
+
+        class Stepped(Counter):
+            def poll(self):
+                due = topics[self.next // 10 :]
+                return replace(super().poll(), topic=due[0]) if due else None
+
+        self.worker = LocalWorker(address, settings, [Stepped])
+
+    def write(self, topic):
+        """Returns the task's error, if it fails."""
+        worker = self.worker
+        if not self.topics:
+            worker.create("c", {"connector.class": "Stepped", "topic": topic})
+        self.topics.append(topic)
+        eventually(
+            lambda: (
+                [task for task in worker.tasks("c") if task["state"] == "FAILED"]
+                or [at["offset"]["next"] for at in worker.offsets("c")] == [10 * len(self.topics)]
+            )
+        )
+        return worker.tasks("c")[0].get("trace")
+
+
+@pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
+def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(node, exactly_once):
+    settings = {"offset.storage.topic": "offsets", "offset.storage.partitions": 1}
+    source = Stepper(node.address, settings | {"exactly.once.source.support": exactly_once})
+    node.broker.create_topic("quiet")
+    with source.worker:
+        source.write("t")
+        node.restart(copy=True)
+        assert source.write("quiet") is None
+        source.write("quiet")
+        node.restart(put_back=True)
+        error = source.write("t")
+    if exactly_once == "enabled":
+        assert (error, len(read_topic(node.address, "quiet", 20))) == (None, 20)
+    else:
+        assert "quiet-0 was written up to offset 20" in error
+
+
+def test_a_topic_may_be_made_anew_before_a_sources_offsets_are_stored(address, tmp_path):
+    settings = {"offset.storage.file.filename": tmp_path / "o", "offset.flush.interval.ms": 1500}
+    source, topic = Stepper(address, settings), unique("t")
+    create_topic(address, topic)
+    with source.worker, Admin(bootstrap_servers=address) as admin:
+        source.write(topic)
+        source.topics.append(topic)
+        read_topic(address, topic, 20)
+        admin.delete_topics([topic])
+        create_topic(address, topic)
+        assert [source.write(each) for each in (unique("t"), topic)] == [None, None]

@@ -1,14 +1,15 @@
-"""The broker goes back to a copy of its disk, and another instance writes past a store's checkpoint."""
+"""The broker goes back to a copy of its disk, and a changelog grows past a store's checkpoint again."""
 
 import shutil
 from contextlib import closing
 
+from barnabas.admin import OffsetSpec
 from barnabas.serialization import Long, String
 from barnabas.streams import KafkaStreams, StreamsBuilder
-from barnabas.sync import Producer
+from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL
-from tests.connect.workers import eventually
+from tests.connect.workers import eventually, produce
 
 
 def test_a_local_store_is_rebuilt_after_a_rollback_but_not_after_a_move(tmp_path, caplog):
@@ -35,3 +36,39 @@ def test_a_local_store_is_rebuilt_after_a_rollback_but_not_after_a_move(tmp_path
     assert "restored from the start" not in caplog.text
     count("rolled back", "second", "bcd")
     assert count("rolled back", "first", "ab") == {"a": 2, "b": 2}
+
+
+def test_a_running_application_drops_the_state_that_a_rollback_has_lost(tmp_path):
+    builder, counts, data = StreamsBuilder(), {}, tmp_path / "data"
+    builder.stream("t", key=String()).group_by_key().count().to_stream().foreach(counts.__setitem__)
+
+    def count(keys):
+        produce(address, "t", [b"v"] * len(keys), keys=[key.encode() for key in keys])
+        with Admin(bootstrap_servers=address) as admin:
+            end = admin.list_offsets({("t", 0): OffsetSpec.LATEST})["t", 0].offset
+            eventually(
+                lambda: (
+                    [at.offset for at in admin.list_consumer_group_offsets(["a"])["a"].values()]
+                    == [end]
+                )
+            )
+
+    with Broker(SMALL, directory=data) as node:
+        node.create_topic("t")
+        address = node.bootstrap_servers
+        own = {"state_dir": str(tmp_path / "state"), "commit_interval_ms": 50}
+        app = KafkaStreams(builder.build(), application_id="a", bootstrap_servers=address, **own)
+        with closing(app):
+            app.start()
+            count("a")
+            node.stop()
+            shutil.copytree(data, tmp_path / "copy")
+            node.start()
+            count("aaa")
+            count("b")
+            node.stop()
+            data.rename(tmp_path / "lost")
+            (tmp_path / "copy").rename(data)
+            node.start()
+            count("cdefgha")
+    assert counts["a"] == 2

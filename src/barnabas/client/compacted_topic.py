@@ -19,6 +19,7 @@ from barnabas.client.producer.api import Producer
 from barnabas.host.clock import HostClock, monotonic_ms
 from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.lineage import ROLLBACK_EPOCHS
 
 Entry: TypeAlias = tuple[bytes, bytes | None]
 Apply: TypeAlias = Callable[[bytes, bytes | None, int], None]
@@ -91,6 +92,10 @@ class CompactedTopic:
         self._reader: asyncio.Task[None] | None = None
         self.login_error: AuthenticationFailed | None = None
         """Set while the reader's login is refused. An idle producer would not notice."""
+        self.forget: Callable[[], None] | None = None
+        """If set, it is called after a rollback of the brokers' disks, and all is applied again."""
+        self._epochs: dict[tuple[str, int], int] = {}
+        self._rewinding = asyncio.Lock()
 
     async def start(self, apply: Apply, *, read_committed: bool = False) -> None:
         """Create the topic if needed and apply its records; later ones follow as they are read.
@@ -175,6 +180,7 @@ class CompactedTopic:
         """Read to each partition's end, or to its last stable offset, and return those offsets."""
         latest = dict.fromkeys(self.partitions, OffsetSpec.LATEST)
         ends = await self._admin.list_offsets(latest, read_committed=read_committed)
+        await self._rewind_if_rolled_back({name: end.leader_epoch for name, end in ends.items()})
         attempt = 0
         while any(self._consumer.position(name) < end.offset for name, end in ends.items()):
             self._check_reader()
@@ -182,6 +188,18 @@ class CompactedTopic:
             attempt += 1
         self._check_reader()
         return [ends[name].offset for name in self.partitions]
+
+    async def _rewind_if_rolled_back(self, epochs: dict[tuple[str, int], int]) -> None:
+        async with self._rewinding:
+            steps = (epoch - self._epochs.get(name, epoch) for name, epoch in epochs.items())
+            if self.forget is not None and max(map(abs, steps), default=0) > ROLLBACK_EPOCHS // 2:
+                await self._consumer.pause(*self.partitions)
+                try:
+                    await self._consumer.seek_to_beginning()
+                    self.forget()
+                finally:
+                    await self._consumer.resume(*self.partitions)
+            self._epochs = epochs
 
     def _check_reader(self) -> None:
         """If `apply` has ended the reader, the position is past records that were never applied."""

@@ -21,7 +21,7 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, broker_error, is_denial, only
-from barnabas.client.fetching.offsets import LATEST, list_offsets
+from barnabas.client.fetching.offsets import list_offsets
 from barnabas.records.batch import iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_records
@@ -87,7 +87,10 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
     if position.partition < len(described.partitions):
         end, _, epoch = (await admin.list_offsets({name: OffsetSpec.LATEST}))[name]
     if position.offset > end:
-        return Verdict(Kinship.FOREIGN, None, f"the partition ends at offset {end}")
+        _, written = await _epoch_end(admin._calls().cluster, name, epoch) if epoch >= 0 else (0, 0)
+        if position.valid_ms is None or position.offset > written:
+            return Verdict(Kinship.FOREIGN, None, f"the partition ends at offset {end}")
+        position = position._replace(timestamp_ms=None)  # acks=1, and not committed yet
     if 0 <= epoch < (position.leader_epoch or 0):
         return Verdict(Kinship.FOREIGN, None, f"the log was rolled back to leader epoch {epoch}")
     reason = await _rolled_back(admin, name, position) if position.offset > 0 else ""
@@ -129,17 +132,18 @@ async def lost_to_rollbacks(
 ) -> list[tuple[str, Position]]:
     """Those of many topics' positions that are past the point of departure of a recorded rollback.
 
-    It goes by `valid_ms` alone, and costs one request per leader if there never was a rollback.
+    It goes by `valid_ms` alone, and costs one request if there never was a rollback.
     """
-    names = dict.fromkeys(((topic, at.partition) for topic, at in positions), LATEST)
-    ends = await list_offsets(cluster, names) if names else {}
-    if all(each.leader_epoch < ROLLBACK_EPOCHS for each in ends.values()):
+    if positions:
+        await cluster.retrying(lambda: cluster.refresh(sorted({topic for topic, _ in positions})))
+    if all(cluster.metadata.leader_epoch(t, at.partition) < ROLLBACK_EPOCHS for t, at in positions):
         return []
     return [
         (topic, at)
         for each in await _rollbacks(cluster)
         for topic, at in positions
         if each.noticed_ms > (at.valid_ms or 0)
+        and cluster.metadata.leader_epoch(topic, at.partition) > each.leader_epoch
         and 0 <= await _point_of_departure(cluster, (topic, at.partition), each) < at.offset
     ]
 

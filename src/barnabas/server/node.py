@@ -28,7 +28,7 @@ from barnabas.server.log.files import DEFAULT_LIMIT
 from barnabas.server.log.maintenance import Intervals, LogMaintenance
 from barnabas.server.log.manager import LogManager
 from barnabas.server.metadata.controller.decision import ControllerSettings
-from barnabas.server.metadata.controller.restored import departure_epoch
+from barnabas.server.metadata.controller.restored import PutBack, departure_epochs
 from barnabas.server.metadata_store.kraft.kraft import make_kraft
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.raft.types import Endpoint as VoterEndpoint
@@ -57,7 +57,6 @@ from barnabas.server.storage.directories import (
 from barnabas.server.storage.disk_space import DiskSpace, drop_ballast
 from barnabas.server.storage.ownership import Ownership
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.lineage import Departure
 
 if TYPE_CHECKING:
     from barnabas.server.controller.zookeeper_mode import ZooKeeperMode
@@ -112,6 +111,7 @@ class Node:
         self._sweeper: Timer | None = None
         self._space: DiskSpace | None = None
         self._stopping = False
+        self._guard: MetadataGuard | None = None
         self._monitor: Monitor | None = None
         #: The address of the metrics and health port, once it is open.
         self.monitor_address: tuple[str, int] | None = None
@@ -350,13 +350,14 @@ class Node:
             _ids_of(used),
             restart.claimed_epoch(self.config, broker.image, logs, manager.homes),
             guard.floors,
-            departure=await self._departure(guard),
+            put_back=await self._departure(guard),
         )
         self._ownership.owned = self._ownership.owned._replace(put_back=False)
         await self._ownership.save()
         await placements.settle_doubles()
         await replica_manager.clear_out(await guard.fates())
         guard.follow()
+        self._guard = guard
         lifecycle.report_offline(_ids_of(d for d in used if d.offline is not None))
         await replica_manager.make_missing()
         manager.on_made = lambda keys: self._placed(placements, keys)
@@ -370,17 +371,17 @@ class Node:
             self._zookeeper.serve(broker.context, self._group_shards)
         self._start_background_work(manager, broker.metadata)
 
-    async def _departure(self, guard: MetadataGuard) -> Departure | None:
+    async def _departure(self, guard: MetadataGuard) -> PutBack | None:
         """Begin a new history if the metadata was rolled back, or the files may have been."""
         ownership = self._ownership
         if not (
             ownership.owned.put_back or guard.put_back or (guard.floors and guard.floors.restored)
         ):
             return None
-        epoch = departure_epoch(self.broker.image, guard.floors)
+        seen, epoch = departure_epochs(self.broker.image, guard.former, guard.floors)
         departure = ownership.depart(guard.former.time_ms, epoch)
         await ownership.save()
-        return departure
+        return PutBack(departure.noticed_ms - departure.time_ms, seen)
 
     async def _outlast_originals(self, copied_at: int) -> None:
         """A copy's metadata has the addresses of the original brokers until their sessions end."""
@@ -611,6 +612,8 @@ class Node:
             self._space.stop()
         if self._listeners is not None:
             self._listeners.close()
+        if self._guard is not None:
+            await self._guard.renew()
         if self._broker is not None:
             await self._broker.stop()
         if self._metadata is not None:

@@ -108,6 +108,11 @@ class RecordCollector:
             await cluster.close()
 
     @property
+    def connections_opened(self) -> int:
+        """See `Cluster`."""
+        return 0 if self._cluster is None else self._cluster.connections_opened
+
+    @property
     def login_refused(self) -> bool:
         """Whether a broker has been refusing its logins."""
         return self._cluster is not None and self._cluster.login_error is not None

@@ -96,7 +96,7 @@ class GlobalState:
         for log in self.changelogs:
             count = self._partitions[log.topic] = topics.layout.partitions[log.topic]
             found = await log_bounds(self._cluster, [(log.topic, n) for n in range(count)])
-            await find_rollbacks(self._cluster, [log], found)
+            await find_rollbacks(self._cluster, [log])
             bounds = {partition: offsets for (_, partition), offsets in found.items()}
             log.start(topics.ids[log.topic], bounds, context.clock.wall_ms(), retention)
             origins = self._origins.get(log.topic)

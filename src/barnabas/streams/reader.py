@@ -56,6 +56,11 @@ class PartitionReader:
         await self._cluster.close()
 
     @property
+    def connections_opened(self) -> int:
+        """See `Cluster`."""
+        return self._cluster.connections_opened
+
+    @property
     def login_refused(self) -> bool:
         """Whether a broker has been refusing its logins."""
         return self._cluster.login_error is not None

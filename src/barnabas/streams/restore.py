@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -55,20 +55,18 @@ async def log_bounds(
     return {name: range(starts[name].offset, ends[name].offset) for name in names}
 
 
-async def find_rollbacks(
-    cluster: Cluster, logs: Sequence[Changelog], existing: Container[TopicPartition]
-) -> None:
-    """Mark the stores that reflect records which a rollback of the brokers' disks has replaced."""
+async def find_rollbacks(cluster: Cluster, logs: Sequence[Changelog]) -> bool:
+    """Mark the stores whose records a rollback of the brokers' disks has lost. Whether any has."""
     stored = [
         (log, (log.topic, Position(None, index, offset, valid_ms=log.store.checkpoint.written_ms)))
         for log in logs
         for index, offset in log.store.checkpoint.offsets.items()
-        if (log.topic, index) in existing
     ]
     lost = set(await lost_to_rollbacks(cluster, [position for _, position in stored]))
     for log, position in stored:
         if position in lost:
             log.diverge()
+    return bool(lost)
 
 
 class Changelog:

@@ -219,7 +219,7 @@ class TaskManager:
         recovered = {name for name, at in committed.items() if at != in_group.get(name)}
         logs = [(log.topic, task.id.partition) for task in tasks for log in task.changelogs]
         bounds = await log_bounds(self._cluster, logs)
-        await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs], bounds)
+        await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs])
         return _Located(committed, positions, bounds, recovered)
 
     def _start_created(self) -> None:

@@ -46,7 +46,7 @@ from barnabas.streams.protocol import Assignment, Subscription, Topics
 from barnabas.streams.purge import Purger
 from barnabas.streams.reader import PartitionReader
 from barnabas.streams.rebalance import Rebalancer
-from barnabas.streams.restore import RestoreProgress
+from barnabas.streams.restore import RestoreProgress, find_rollbacks
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.task import SLICE_MS, Task, TaskContext, TaskState
 from barnabas.streams.task_manager import TaskManager
@@ -118,6 +118,7 @@ class Worker:
         self.running = False
         """Whether no rebalance is under way and all active tasks are restored."""
         self.login_refused = False
+        self._connections_checked: tuple[int, ...] = ()
         self.commits = self.commit_ms = self.rollbacks = 0
         self._background: list[asyncio.Task[None]] = []
         self._turns: deque[Task] = deque()
@@ -296,6 +297,7 @@ class Worker:
         if rebalancer.pending is not None:
             await self._apply(rebalancer, rebalancer.pending)
         self.collector.check()
+        await self._check_history()
         busy = await self.global_state.update()
         busy |= await self.tasks.restore()
         if rebalancer.stable and not self.stopping:
@@ -313,6 +315,18 @@ class Worker:
             await self._news.wait()
         finally:
             timer.cancel()
+
+    async def _check_history(self) -> None:
+        """A rollback of the brokers' disks breaks all connections, so look for one after each new one."""
+        clients = (self._cluster, self.collector, self.context.inputs, self.context.changelogs)
+        opened = tuple(each.connections_opened for each in clients)
+        if opened == self._connections_checked:
+            return
+        tasks = (*self.tasks.in_state(TaskState.RUNNING), *self.tasks.in_state(TaskState.RESTORING))
+        logs = [*self.global_state.changelogs, *(log for each in tasks for log in each.changelogs)]
+        if await find_rollbacks(self._cluster, logs):
+            raise RollbackNeeded("the brokers have started on older copies of their disks")
+        self._connections_checked = opened
 
     def _note_state(self, rebalancer: Rebalancer) -> None:
         waiting = any(t.state is not TaskState.RUNNING for t in self.tasks.assigned(active=True))
@@ -415,6 +429,7 @@ class Worker:
         await self.collector.flush()
         if any([await task.send_changelogs() for task in running]):
             await self.collector.flush()
+        await self._check_history()
         done = True
         if self._config.exactly_once:
             await self.collector.commit_transaction(offsets, group)

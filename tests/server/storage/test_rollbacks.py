@@ -4,6 +4,7 @@ import filecmp
 import os
 import random
 import shutil
+import time
 from unittest.mock import AsyncMock
 
 import pytest
@@ -14,7 +15,7 @@ from barnabas.host.clock import wall_ms
 from barnabas.host.files.disk import HostDisk
 from barnabas.server.storage.ownership import read_owned, write_owned
 from barnabas.sync import Admin, Producer
-from barnabas.testing import Broker
+from barnabas.testing import Broker, Cluster
 from barnabas.wire.lineage import Kinship, Place, Position, copied
 from barnabas.wire.uuids import to_text
 from tests.backup.registries import registry_on
@@ -198,3 +199,33 @@ def test_a_volume_snapshot_gives_no_producer_a_running_ones_id(tmp_path, monkeyp
             with Producer(**client_of(node)) as new:
                 sent = [each.send("t", b"v").result().offset for each in (new, new, old)]
     assert sent == [0, 1, 2]
+
+
+def test_a_copy_of_a_running_node_is_noticed_when_it_is_synced_back(tmp_path):
+    disk, data = HostDisk(), tmp_path / "data"
+    with Broker(SMALL, directory=data) as node, Producer(**client_of(node)) as producer:
+        if not disk.inode_generation(str(data / "meta.properties")):
+            pytest.skip("this file system has no inode generations")
+        producer.send("t", b"kept").result()
+        time.sleep(0.3)  # the last change of the metadata is noted
+        copied_file = (data / "barnabas.seen-metadata").read_bytes()
+        producer.send("t", b"lost").result()
+    (data / "barnabas.seen-metadata").write_bytes(copied_file)
+    with Broker(SMALL, directory=data):
+        assert len(read_owned(disk, str(data)).rollbacks) == 1
+
+
+def test_a_cluster_skips_epochs_once_and_uncommitted_records_are_not_lost(tmp_path):
+    with Cluster(3, directory=tmp_path / "data") as cluster:
+        cluster.create_topic("t", replication_factor=2, configs={"min.insync.replicas": 2})
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    put_back(tmp_path)
+    with Cluster(3, directory=tmp_path / "data") as cluster, Admin(**client_of(cluster)) as admin:
+        cluster.wait_until_in_sync()
+        cluster.stop(cluster.replicas("t")[1])
+        with Producer(**client_of(cluster), acks=1) as producer:
+            written = producer.send("t", b"v").result()
+        end, _, epoch = admin.list_offsets({("t", 0): OffsetSpec.LATEST})["t", 0]
+        assert (end, epoch // 1000) == (0, 1)
+        position = Position(None, 0, 1, written.timestamp, wall_ms())
+        assert locate_blocking(admin, "t", position).kinship is Kinship.OURS

@@ -43,7 +43,7 @@ def as_time(timestamp_ms: object) -> int:
             raise TypeError(
                 f"timestamp: expected a number of type int, not {type(timestamp_ms).__name__}"
             )
-        timestamp_ms = timestamp_ms.__index__()
+        timestamp_ms = int(timestamp_ms.__index__())
     if not 0 <= timestamp_ms < 1 << 63:
         raise ValueError(f"timestamp: {timestamp_ms} ms is not a valid timestamp")
     return timestamp_ms

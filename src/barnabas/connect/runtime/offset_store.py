@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from barnabas.client.compacted_topic import Entry
+from barnabas.client.compacted_topic import CompactedTopic, Entry
 from barnabas.connect.connector import SourceOffsets, position_key
 from barnabas.connect.records import Position
 from barnabas.connect.runtime.logs import Log, to_json
@@ -25,6 +25,8 @@ class OffsetTable:
         self.log = log
         self.offsets: dict[str, dict[Any, tuple[Position, Position | None]]] = {}
         self._keys: dict[Any, bytes] = {}
+        if isinstance(log, CompactedTopic):
+            log.forget = self.offsets.clear
 
     def apply(self, key: bytes, data: bytes | None, _offset: int) -> None:
         """See `logs.Apply`."""

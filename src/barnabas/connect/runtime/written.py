@@ -19,6 +19,7 @@ from barnabas import AdminError, BlockingDeliveries, BlockingDelivery
 from barnabas.admin import OffsetSpec, Operation
 from barnabas.client.errors import ClientError
 from barnabas.client.lineage import connections_opened, locate_blocking
+from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Position, TopicPartition
 from barnabas.connect.runtime.connector_config import ON_LOSS, ConnectorSpec
@@ -112,34 +113,52 @@ class Written:
             self._ids = ids | self._ids
             rights = {name: topic.operations for name, topic in found.items()}
             committed = self._committed(
-                {name for name, own in rights.items() if own and Operation.READ not in own}
+                {name for name, each in rights.items() if each and Operation.READ not in each}
             )
             self._doubt_if_reconnected()
             self._ends |= committed
-            for name in committed.keys() & self._doubted.keys():
-                if self._ids[name[0]] != ids[name[0]]:
-                    continue  # its ends may be of either topic, and the stored one decides
-                for end in self._doubted[name]:
-                    if self._loss(*self._entry(name, end), ids):
-                        lost[name] = end
-                if name not in lost:
-                    del self._doubted[name]
+            if self._doubted or ids.items() - self._ids.items():
+                own = {topic for topic, _ in self._ends}
+                ids = {name: each for name, each in self._topic_ids().items() if name in own}
+                lost = self._find_lost(ids)
         if lost:
             self._write(lost)  # an offsets topic may have gone back too
-        renewed = {name for name, today in ids.items() if self._ids[name] != today}
-        if lost or renewed:
+        if lost or any(self._ids.get(name, today) != today for name, today in ids.items()):
             self._cluster = self._admin.describe_cluster().cluster_id
             self.check(running=True)
-            self._doubted = {
-                n: e for n, e in self._doubted.items() if n[0] not in renewed and n not in lost
-            }
-            self._ends = {
-                n: e for n, e in self._ends.items() if n[0] not in renewed or n in self._unstored
-            }
+            for name, end in lost.items():
+                self._doubted.pop(name, None)
+                if self._ends[name].valid_ms == end.valid_ms:
+                    self._ends[name] = _End(0, None, None)
         self._ids |= ids
         ends = {name: self._doubted.get(name, {self._ends[name]}) for name in self._unstored}
         self._write({name: max(each, key=attrgetter("end")) for name, each in ends.items()})
         self._unstored = set()
+
+    def _topic_ids(self) -> dict[str, str]:
+        existing = self._admin.list_topics(list_internal=True)
+        return {name: to_text(each.id) for name, each in existing.items()}
+
+    def _find_lost(self, ids: dict[str, str]) -> dict[TopicPartition, _End]:
+        """Settle the doubts: for each partition, the latest end that its log does not have."""
+        kept = [name for name in self._doubted if ids.get(name[0], "") == self._ids.get(name[0])]
+        # Without a leader this fails at once, and `locate` only after a minute.
+        self._admin.list_offsets(dict.fromkeys(kept, OffsetSpec.LATEST), timeout_ms=_DESCRIBE_MS)
+        lost = {}
+        for name, last in self._ends.items():
+            topic, partition = name
+            doubted = self._doubted.get(name, set()) if topic in ids else set()
+            if topic in ids and self._ids.get(topic, ids[topic]) != ids[topic]:
+                doubted = {last._replace(leader_epoch=None, lookup=None)}  # of either topic
+            for end in sorted(doubted, key=lambda each: each.valid_ms or 0):
+                position = lineage.Position(ids[topic], partition, *end)
+                if (
+                    locate_blocking(self._admin, topic, position).kinship
+                    is not lineage.Kinship.OURS
+                ):
+                    lost[name] = end
+        self._doubted = {name: {end} for name, end in lost.items()}
+        return lost
 
     def _committed(self, unreadable: set[str]) -> dict[TopicPartition, _End]:
         """The unstored ends that the logs have reached, with what the logs say of them."""
@@ -156,20 +175,22 @@ class Written:
                 ends[name] = ends[name]._replace(lookup=(found.offset, found.timestamp))
         return ends
 
-    def _entry(self, name: TopicPartition, end: _End) -> tuple[Position, Position]:
-        key = {"task": self._runner.task_id, "topic": name[0], "partition": name[1]}
-        return key, {**_flat(end), "topic_id": self._ids.get(name[0]), "cluster_id": self._cluster}
-
     def _write(self, ends: dict[TopicPartition, _End]) -> None:
-        self._runner.services.write_ends([self._entry(*each) for each in ends.items()])
+        entries: SourceOffsets = [
+            (
+                {"task": self._runner.task_id, "topic": topic, "partition": partition},
+                {**_flat(end), "topic_id": self._ids.get(topic), "cluster_id": self._cluster},
+            )
+            for (topic, partition), end in ends.items()
+        ]
+        self._runner.services.write_ends(entries)
 
     def check(self, *, running: bool = False) -> None:
         """Apply `on.records.lost` if the cluster lacks a record that the stored offsets cover."""
         services, spec = self._runner.services, self._spec
         with _CHECKING:
             ends = [each for each in services.read_ends() if "task" in each[0]]  # not a sink's
-            existing = self._admin.list_topics(list_internal=True) if ends else {}
-            ids = {name: to_text(each.id) for name, each in existing.items()}
+            ids = self._topic_ids() if ends else {}
             if not running:
                 self._ids = ids
             reason = next(filter(None, (at and self._loss(key, at, ids) for key, at in ends)), None)

@@ -32,6 +32,7 @@ from barnabas.server.metadata.controller.registration import (
 from barnabas.server.metadata.controller.replica_directories import assign_replicas
 from barnabas.server.metadata.controller.restored import (
     Floors,
+    PutBack,
     skip_ahead,
     skip_at_cold_start,
     skip_unknown,
@@ -234,8 +235,8 @@ class Controller:
                 request.broker_id,
             )
         if (lost := get_tag(request, PUT_BACK)) is not None:
-            lost_ms, below = int.from_bytes(lost[:8]), self._node.ports.random.below
-            await self._submit(lambda image: skip_unknown(image, lost_ms, is_alive, below))
+            put_back, below = PutBack.decode(lost), self._node.ports.random.below
+            await self._submit(lambda image: skip_unknown(image, put_back, is_alive, below))
 
     def _register(
         self, request: BrokerRegistrationRequest, version: int, image: MetadataImage

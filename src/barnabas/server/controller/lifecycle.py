@@ -19,7 +19,7 @@ from barnabas.server.controller.timeouts import (
     own_session_ms,
 )
 from barnabas.server.metadata.controller.log_comparison import encode_log_ends
-from barnabas.server.metadata.controller.restored import encode_lost_time
+from barnabas.server.metadata.controller.restored import PutBack
 from barnabas.server.metadata.features import (
     CLEAN_RESTART,
     MV_CONTROLLER_REGISTRATION,
@@ -41,7 +41,6 @@ from barnabas.server.metadata.tags import (
 )
 from barnabas.server.scheduling.signal import Signal
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.lineage import Departure
 from barnabas.wire.messages import assign_replicas_to_dirs_request as assign_messages
 from barnabas.wire.messages import broker_registration_request as broker_messages
 from barnabas.wire.messages import controller_registration_request as controller_messages
@@ -156,11 +155,11 @@ class Lifecycle:
         previous_epoch: int,
         floors: Floors | None = None,
         *,
-        departure: Departure | None = None,
+        put_back: PutBack | None = None,
     ) -> None:
         """Register, and return when the local image shows it. The broker is fenced until `unfence`.
 
-        `floors` are for restored metadata, and a `departure` also for copied files.
+        `floors` are for restored metadata, and `put_back` also for copied files.
 
         Raises `KafkaError` with a sentence if the controller refuses.
         """
@@ -187,8 +186,8 @@ class Lifecycle:
         )
         if floors is not None:
             put_tag(self._registration, SEEN_METADATA if restored else TIER_EPOCHS, floors.encode())
-        if departure is not None:
-            put_tag(self._registration, PUT_BACK, encode_lost_time(departure))
+        if put_back is not None:
+            put_tag(self._registration, PUT_BACK, put_back.encode())
         await self._send_registration()
         self._registration.unknown_tags = b""
         node.spawn(self._send_heartbeats())

@@ -12,7 +12,13 @@ from functools import partial
 from shlex import quote
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.controller.seen_metadata import is_put_back, note_seen, read_seen, rollback
+from barnabas.server.controller.seen_metadata import (
+    is_put_back,
+    note_seen,
+    read_seen,
+    rollback,
+    shows_copies,
+)
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import TopicPartition, decode_partition_metadata, read_file
 from barnabas.server.log.directory import BadDirectory
@@ -36,6 +42,8 @@ log = logging.getLogger("barnabas.server")
 WRITE_PAUSE_MS: Final = 100
 #: How long new producer ids wait for the file. The other brokers note them, too.
 WRITE_WAIT_MS: Final = 1_000
+#: How often the file is written anew while records arrive.
+RENEW_MS: Final = 5_000
 
 WENT_BACK: Final = "The cluster's metadata went back in time: {}."
 WAY_ON: Final = (
@@ -73,7 +81,9 @@ class MetadataGuard:
         #: What the registration asks the controller to skip, after a restore.
         self.floors: Floors | None = None
         self._seen = self._written = Seen()
-        self._writing = False
+        self._writing = self._outdated = False
+        #: The writer's rounds at the last renewal. None if no disk could show a copy of the file.
+        self._rounds: int | None = None
         self._wrote = Signal(node.clock)
         self._hurry = Signal(node.clock)
 
@@ -93,6 +103,7 @@ class MetadataGuard:
     async def check(self) -> None:
         """Before the registration, with an image that has caught up. Raises `BadDirectory`."""
         node, homes = self._node, self._logs.live
+        self._rounds = 0 if any(map(shows_copies, homes)) else None
         files = await node.executor.run(lambda: [read_seen(each) for each in homes])
         found = [each for each in files if each is not None]
         if not found:
@@ -195,6 +206,23 @@ class MetadataGuard:
         self._note(image, (p for t in image.topics.by_id.values() for p in t.partitions.values()))
         node.metadata.subscribe(self._committed)
         self._producer_ids.guard = self._guard_block
+        if self._rounds is not None:
+            node.spawn(self._keep_renewing())
+
+    async def _keep_renewing(self) -> None:
+        while True:
+            await self._node.clock.sleep(RENEW_MS)
+            await self.renew()
+
+    async def renew(self) -> None:
+        """Write the file anew if records have arrived, so that `rsync` cannot go back without it."""
+        writer = self._logs.writer
+        rounds = writer.inline_rounds + writer.executor_rounds + writer.journal_rounds
+        if self._rounds not in (None, rounds):
+            self._rounds, self._outdated = rounds, True
+            self._write_soon()
+            self._hurry.fire()
+            await self._wrote.until(lambda: not self._outdated, WRITE_WAIT_MS)
 
     def _committed(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
         del old
@@ -249,13 +277,15 @@ class MetadataGuard:
         def urgent() -> bool:
             seen, written = self._seen, self._written
             return (
-                seen.next_producer_id > written.next_producer_id or seen.removed != written.removed
+                self._outdated
+                or seen.next_producer_id > written.next_producer_id
+                or seen.removed != written.removed
             )
 
         try:
-            while (seen := self._seen) != self._written:
+            while (seen := self._seen) != self._written or self._outdated:
                 await self._node.executor.run(partial(note_seen, self._logs.live, seen))
-                self._written = seen
+                self._written, self._outdated = seen, False
                 self._wrote.fire()
                 await self._hurry.until(urgent, WRITE_PAUSE_MS)
         finally:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.directory import BadDirectory, LogDirectory, make_durable_dirs
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.names import TEMPORARY
+from barnabas.server.log.names import META_PROPERTIES, TEMPORARY
 from barnabas.server.metadata_store.kraft.kraft import METADATA_DIRECTORY
 from barnabas.server.metadata_store.kraft.metadata_files import (
     COMMITTED_OFFSET,
@@ -83,6 +83,13 @@ def write_seen(directory: LogDirectory, seen: Seen) -> None:
     disk.open(path + TEMPORARY, create=True).close()
     fields = {**seen._asdict(), "inode_generation": disk.inode_generation(path + TEMPORARY)}
     replace_file(disk, path, json.dumps(fields).encode() + b"\n")
+
+
+def shows_copies(directory: LogDirectory) -> bool:
+    """Whether `is_put_back` works on the directory's file system."""
+    with suppress(OSError):
+        return bool(directory.disk.inode_generation(f"{directory.path}/{META_PROPERTIES}"))
+    return False
 
 
 def is_put_back(directory: LogDirectory) -> bool:

@@ -22,7 +22,7 @@ REMOVED_TOPICS: Final = 16_105
 TIER_EPOCHS: Final = 16_106
 """As `SEEN_METADATA`, for tiered partitions only. Release 0.2 would take that tag for a restore."""
 PUT_BACK: Final = 16_107
-"""BrokerRegistrationRequest, uint64: the broker's files may be a copy that is this many ms old."""
+"""BrokerRegistrationRequest, a `PutBack`: the broker's files may be an old copy."""
 HANDOVER: Final = 16_120
 """BrokerHeartbeatResponse, empty: some of the broker's partitions are about to get another leader.
 

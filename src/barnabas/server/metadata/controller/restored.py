@@ -22,7 +22,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import (
     GENERATION_BITS,
     ROLLBACK_EPOCHS,
-    Departure,
+    Seen,
     first_unused_id,
     generation,
 )
@@ -73,9 +73,21 @@ class Floors(NamedTuple):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "Its producer ids or epochs are out of range.")
 
 
-def encode_lost_time(departure: Departure) -> bytes:
-    """The payload of a registration's tag."""
-    return max(departure.noticed_ms - departure.time_ms, 0).to_bytes(8)
+class PutBack(NamedTuple):
+    """A broker's files may be a copy that is `lost_ms` old. `seen_epoch` is the highest in them."""
+
+    lost_ms: int
+    seen_epoch: int
+
+    def encode(self) -> bytes:
+        """The payload of a registration's tag."""
+        return max(self.lost_ms, 0).to_bytes(8) + self.seen_epoch.to_bytes(4)
+
+    @classmethod
+    def decode(cls, payload: bytes) -> PutBack:
+        """The reverse of `encode`."""
+        seen_epoch = min(int.from_bytes(payload[8:12]), MAX_FLOOR_EPOCH // 2)
+        return cls(int.from_bytes(payload[:8]), seen_epoch)
 
 
 def _highest_epoch(image: MetadataImage) -> int:
@@ -83,15 +95,17 @@ def _highest_epoch(image: MetadataImage) -> int:
     return max((each for each in epochs if each < MAX_FLOOR_EPOCH // 2), default=0)
 
 
-def departure_epoch(image: MetadataImage, floors: Floors | None) -> int:
-    """A leader epoch above those of the old history, and below those that `skip_unknown` gives out."""
-    seen = floors.leader_epoch if floors and floors.restored else 0
-    return max(_highest_epoch(image), seen) + EPOCH_MARGIN // 2
+def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) -> tuple[int, int]:
+    """`PutBack.seen_epoch`, and an epoch between the old history's and those of `skip_unknown`."""
+    highest = _highest_epoch(image)
+    seen = highest if former.leader_epoch < 0 else former.leader_epoch
+    seen = max(seen, floors.leader_epoch if floors and floors.restored else 0)
+    return seen, max(highest, seen + EPOCH_MARGIN // 2)
 
 
 def skip_unknown(
     image: MetadataImage,
-    lost_ms: int,
+    put_back: PutBack,
     is_alive: Callable[[int], bool],
     below: Callable[[int], int],
 ) -> Decision[None]:
@@ -102,9 +116,9 @@ def skip_unknown(
     departure. Both skips differ when the same copies are used again.
     """
     version, elr = image.features.version, image.features.elr_enabled
-    epoch = _highest_epoch(image) + min(
-        first_unused_id(0, 0, lost_ms, per_second=1), MAX_EPOCH_SKIP
-    )
+    skip = min(first_unused_id(0, 0, put_back.lost_ms, per_second=1), MAX_EPOCH_SKIP)
+    # Each broker asks for this, and their skips must not add up.
+    epoch = max(_highest_epoch(image) + 1, put_back.seen_epoch + skip)
     records: list[Message] = []
     for topic in image.topics.by_id.values():
         for index, each in topic.partitions.items():
