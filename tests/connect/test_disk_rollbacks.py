@@ -225,6 +225,20 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
     assert sql("SELECT n FROM t ORDER BY n") == [0, 1, 2, 4, 5, 6]
 
 
+def test_a_topic_that_a_rollback_took_was_not_deleted_on_purpose(node):
+    def count_to(count):
+        config = {"connector.class": "Counter", "topic": "t", "count": count}
+        return node.run(config, {"next": count})
+
+    count_to(10)
+    node.broker.delete_topic("t")
+    node.restart(copy=True, put_back=True)
+    node.restart(copy=True)
+    assert count_to(20) is None
+    node.restart(put_back=True)
+    assert "rolled back to before" in count_to(30)
+
+
 class Stepper:
     """A source that runs throughout, and writes ten numbers for each call of `write`."""
 

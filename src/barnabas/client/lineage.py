@@ -122,7 +122,7 @@ async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) 
             first = await _point_of_departure(cluster, name, each)
             if 0 <= first < position.offset:
                 return f"offset {first} was written after a broker started on a copy of its disk"
-            if lacks_epoch and first >= 0 and each.time_ms <= position.valid_ms:
+            if lacks_epoch and first >= 0 and each.may_have_lost(position.valid_ms):
                 return "a broker has started on a copy of its disk that never had those records"
     return ""
 
@@ -208,7 +208,7 @@ async def _replaced(admin: Admin, name: tuple[str, int], offset: int, timestamp:
     compacted = not found and (records or markers)
     for each in await read_rollbacks(admin) if compacted else ():
         survived = any(r.offset > offset and r.timestamp < each.noticed_ms for r in records)
-        if each.time_ms <= timestamp < each.noticed_ms and not survived:
+        if each.may_have_lost(timestamp) and not survived:
             return f"a broker has started on a copy of its disk since, and lacks offset {offset}"
     return ""
 
@@ -257,6 +257,11 @@ async def copy_ids(cluster: Cluster) -> set[str]:
 async def read_rollbacks(admin: Admin) -> list[Departure]:
     """The rollbacks that the running brokers know of. Raises `ClientError` if none answers."""
     return await _rollbacks(admin._calls().cluster)
+
+
+def read_rollbacks_blocking(admin: BlockingAdmin) -> list[Departure]:
+    """`read_rollbacks` for `barnabas.sync.Admin`."""
+    return admin._call(read_rollbacks)
 
 
 async def _rollbacks(cluster: Cluster) -> list[Departure]:

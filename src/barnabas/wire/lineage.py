@@ -61,6 +61,10 @@ class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
     noticed_ms: int = 0
     leader_epoch: int = -1
 
+    def may_have_lost(self, written_ms: int | None) -> bool:
+        """Whether this is a rollback to a copy from before that time."""
+        return written_ms is not None and self.time_ms <= written_ms < self.noticed_ms
+
     def point(self, partition: int) -> Point:
         """A partition that was added after the copy shares nothing."""
         return self.points[partition] if partition < len(self.points) else Point(0, 0)
@@ -164,7 +168,7 @@ class Seen(NamedTuple):
 
     `leader_epoch` is the highest of any partition. `accepted`: the operator wants the next start to go
     on from restored metadata. `removed` is the id, in hex, of the last topic whose deletion is done.
-    `time_ms` is when the record was applied, or 0.
+    `time_ms` is when this was last true, or 0.
     """
 
     offset: int = -1

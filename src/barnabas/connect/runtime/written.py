@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from barnabas import AdminError, BlockingDeliveries, BlockingDelivery
 from barnabas.admin import OffsetSpec, Operation
 from barnabas.client.errors import ClientError
-from barnabas.client.lineage import connections_opened, locate_blocking
+from barnabas.client.lineage import connections_opened, locate_blocking, read_rollbacks_blocking
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Position, TopicPartition
@@ -126,8 +126,8 @@ class Written:
         if lost or any(self._ids.get(name, today) != today for name, today in ids.items()):
             self._cluster = self._admin.describe_cluster().cluster_id
             self.check(running=True)
+            self._doubted = {}
             for name, end in lost.items():
-                self._doubted.pop(name, None)
                 if self._ends[name].valid_ms == end.valid_ms:
                     self._ends[name] = _End(0, None, None)
         self._ids |= ids
@@ -147,15 +147,16 @@ class Written:
         lost = {}
         for name, last in self._ends.items():
             topic, partition = name
-            doubted = self._doubted.get(name, set()) if topic in ids else set()
-            if topic in ids and self._ids.get(topic, ids[topic]) != ids[topic]:
+            doubted = self._doubted.get(name, set())
+            if topic not in ids:
+                lost |= {name: last} if doubted and last.end else {}
+                continue
+            if self._ids.get(topic, ids[topic]) != ids[topic]:
                 doubted = {last._replace(leader_epoch=None, lookup=None)}  # of either topic
             for end in sorted(doubted, key=lambda each: each.valid_ms or 0):
                 position = lineage.Position(ids[topic], partition, *end)
-                if (
-                    locate_blocking(self._admin, topic, position).kinship
-                    is not lineage.Kinship.OURS
-                ):
+                verdict = locate_blocking(self._admin, topic, position)
+                if verdict.kinship is not lineage.Kinship.OURS:
                     lost[name] = end
         self._doubted = {name: {end} for name, end in lost.items()}
         return lost
@@ -215,12 +216,16 @@ class Written:
             services.write_ends([(key, None) for key, _ in ends])
 
     def _loss(self, key: Position, at: Position, ids: dict[str, str]) -> str | None:
-        """A topic that was deleted from the same cluster was deleted on purpose, and is no loss."""
+        """A topic that was deleted from the same cluster is no loss, unless a rollback took it."""
         spec, topic = self._spec, key["topic"]
         in_cluster = spec.worker["offset.storage.topic"] or spec.config["offsets.storage.topic"]
         same_cluster = (
             in_cluster or at["cluster_id"] == self._cluster
         )  # a topic moves with its data
+        if at["topic_id"] not in (None, ids.get(topic)):
+            rollbacks = read_rollbacks_blocking(self._admin)
+            if any(each.may_have_lost(at.get("valid_ms")) for each in rollbacks):
+                return f"the brokers were rolled back to before the last write to {topic}"
         if topic not in ids:
             return None if same_cluster else f"this is another cluster, and it has no topic {topic}"
         position = lineage.Position(at["topic_id"], key["partition"], *_end(at))

@@ -220,6 +220,7 @@ class MetadataGuard:
         rounds = writer.inline_rounds + writer.executor_rounds + writer.journal_rounds
         if self._rounds not in (None, rounds):
             self._rounds, self._outdated = rounds, True
+            self._seen = self._seen._replace(time_ms=self._node.clock.wall_ms())
             self._write_soon()
             self._hurry.fire()
             await self._wrote.until(lambda: not self._outdated, WRITE_WAIT_MS)
