@@ -144,7 +144,7 @@ class Written:
         kept = [name for name in self._doubted if ids.get(name[0], "") == self._ids.get(name[0])]
         # Without a leader this fails at once, and `locate` only after a minute.
         self._admin.list_offsets(dict.fromkeys(kept, OffsetSpec.LATEST), timeout_ms=_DESCRIBE_MS)
-        lost = {}
+        lost: dict[TopicPartition, _End] = {}
         for name, last in self._ends.items():
             topic, partition = name
             doubted = self._doubted.get(name, set())
