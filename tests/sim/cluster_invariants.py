@@ -309,6 +309,8 @@ class Invariants:
             for number, state in topic.partitions.items():
                 name = f"{topic.name}-{number}"
                 copies = {each: _batches(self.cluster[each].host.disk, name) for each in state.isr}
+                for each, copy in copies.items():
+                    copy.update(_only_in_journal(self.cluster[each], topic.name, number))
                 start, end = 0, 2**63
                 if topic.name in expiring:
                     start = max((min(copy) for copy in copies.values() if copy), default=0)
@@ -360,6 +362,12 @@ def _holds(local, end: int, epoch: int, *, durably: bool) -> bool:
 
 def _comparable(image):
     return image._replace(provenance=image.provenance[:2], topics=image.topics.by_id)
+
+
+def _only_in_journal(machine, topic: str, number: int) -> dict[int, bytes]:
+    log = machine.node._manager.logs.get((topic, number)) if machine.up else None
+    data = b"" if log is None else log.unstored()
+    return {h.base_offset: data[at : at + h.size] for at, h in iter_batches(data)}
 
 
 def _batches(disk, partition: str) -> dict[int, bytes]:
