@@ -277,10 +277,16 @@ def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(node, ex
         node.restart(copy=True)
         assert source.write("quiet") is None
         source.write("quiet")
+        # A write of the ends that outlasts the rollback would stop an exactly-once task too.
+        eventually(
+            lambda: any(b'"end":2' in each.value for each in read_topic(node.address, "offsets", 1))
+        )
+        time.sleep(0.3)  # for its response
         node.restart(put_back=True)
         error = source.write("t")
     if exactly_once == "enabled":
-        assert (error, len(read_topic(node.address, "quiet", 20))) == (None, 20)
+        assert error is None
+        assert len(read_topic(node.address, "quiet", 20)) == 20
     else:
         assert "quiet-0 was written up to offset 20" in error
 
