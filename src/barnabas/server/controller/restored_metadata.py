@@ -103,8 +103,10 @@ class MetadataGuard:
     async def check(self) -> None:
         """Before the registration, with an image that has caught up. Raises `BadDirectory`."""
         node, homes = self._node, self._logs.live
-        self._rounds = 0 if any(map(shows_copies, homes)) else None
-        files = await node.executor.run(lambda: [read_seen(each) for each in homes])
+        files, renews = await node.executor.run(
+            lambda: ([read_seen(each) for each in homes], any(map(shows_copies, homes)))
+        )
+        self._rounds = 0 if renews else None
         found = [each for each in files if each is not None]
         if not found:
             return
