@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from secrets import token_bytes
+from typing import TYPE_CHECKING, Any
 
 from barnabas.server.config.cluster import cluster_properties
 from barnabas.server.metadata.image import MetadataImage, Partition
@@ -19,6 +20,10 @@ from barnabas.testing.configs import as_properties
 from barnabas.testing.links import Links
 from barnabas.testing.topics import create_topic, delete_topic
 from barnabas.wire import uuids
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.server.node import Node
 
 TIMEOUT_S = 90.0
 VERIFY_S = 15.0
@@ -296,9 +301,7 @@ class Cluster:
             KafkaError: The topic exists, or an argument is invalid.
         """
         given, factor = as_properties(configs or {}), replication_factor or -1
-        self.node(self.controller)._call(
-            lambda node: create_topic(node, name, partitions, given, factor)
-        )
+        self._change_topic(name, lambda node: create_topic(node, name, partitions, given, factor))
         self._everywhere(lambda image: name in image.topics.by_name, f"topic {name}")
 
     def delete_topic(self, name: str) -> None:
@@ -307,8 +310,29 @@ class Cluster:
         Raises:
             KafkaError: The topic does not exist, or deletion is disabled.
         """
-        self.node(self.controller)._call(lambda node: delete_topic(node, name))
+        self._change_topic(name, lambda node: delete_topic(node, name))
         self._everywhere(lambda image: name not in image.topics.by_name, f"the end of {name}")
+
+    def _change_topic(self, name: str, change: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
+        """Create or delete a topic once, also if the controller resigns meanwhile."""
+        existed = name in self._image(self.controller).topics.by_name
+        interrupted = False
+
+        def done() -> bool:
+            nonlocal interrupted
+            controller = self.controller
+            if interrupted and (name in self._image(controller).topics.by_name) != existed:
+                return True  # the successor has committed it
+            try:
+                self.node(controller)._call(change)
+            except KafkaError as error:
+                if error.code is not ErrorCode.NOT_CONTROLLER:
+                    raise
+                interrupted = True
+                return False
+            return True
+
+        _wait(done, f"a controller to change topic {name}")
 
     def wait_until_in_sync(self) -> None:
         """Wait until every partition has a running leader and every running replica is in sync.

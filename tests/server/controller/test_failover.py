@@ -5,12 +5,14 @@ from __future__ import annotations
 import logging
 import shutil
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from barnabas.testing import Cluster
+from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.support.clusters import Load, barnabas, eventually
 
 NEVER = {"broker.session.timeout.ms": 3_600_000}
@@ -113,3 +115,37 @@ def test_two_of_three_are_enough_after_all_died_and_an_empty_disk_catches_up(
 
         eventually(leads_once_elected)
         load.check()
+
+
+@pytest.mark.parametrize("committed", [False, True])
+def test_topics_are_created_and_deleted_while_the_controller_changes(committed) -> None:
+    """A pause of the test's process is enough for a controller to resign in the middle of a change."""
+
+    def interrupt_next_change():
+        node_id = cluster.controller
+        broker = cluster.node(node_id)._running().broker
+        submit = broker.submit
+
+        async def interrupted(decide):
+            broker.submit = submit
+            if committed:
+                await submit(decide)
+                raise KafkaError(ErrorCode.NOT_CONTROLLER)
+            cluster.isolate(node_id)
+            return await submit(decide)
+
+        broker.submit = interrupted
+
+    with Cluster(3) as cluster:
+        create = partial(cluster.create_topic, replication_factor=1)
+        for change, refusal in (
+            (create, "ALREADY_EXISTS"),
+            (cluster.delete_topic, "UNKNOWN_TOPIC"),
+        ):
+            interrupt_next_change()
+            change("t")
+            cluster.heal()
+            if committed:
+                interrupt_next_change()
+            with pytest.raises(KafkaError, match=refusal):
+                change("t")
