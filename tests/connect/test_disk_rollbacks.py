@@ -10,6 +10,7 @@ import pytest
 
 from barnabas.admin import AclBinding, AclResourceType, Operation
 from barnabas.connect import ConnectError
+from barnabas.connect.runtime.written import Written
 from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
@@ -24,6 +25,7 @@ from tests.connect.workers import (
     read_topic,
     unique,
 )
+from tests.support.skew import MINUTE_MS, skew_clients
 
 ACLS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -225,7 +227,10 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
     assert sql("SELECT n FROM t ORDER BY n") == [0, 1, 2, 4, 5, 6]
 
 
-def test_a_topic_that_a_rollback_took_was_not_deleted_on_purpose(node):
+@pytest.mark.parametrize("minutes", [0, 10, -10])
+def test_a_topic_that_a_rollback_took_was_not_deleted_on_purpose(node, monkeypatch, minutes):
+    skew_clients(monkeypatch, minutes * MINUTE_MS)
+
     def count_to(count):
         config = {"connector.class": "Counter", "topic": "t", "count": count}
         return node.run(config, {"next": count})
@@ -268,7 +273,16 @@ class Stepper:
 
 
 @pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
-def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(node, exactly_once):
+def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(
+    node, exactly_once, monkeypatch
+):
+    write, stored = Written._write, {}
+
+    def write_and_note(self, ends):
+        write(self, ends)
+        stored.update({topic: each.end for (topic, _), each in ends.items()})
+
+    monkeypatch.setattr(Written, "_write", write_and_note)
     settings = {"offset.storage.topic": "offsets", "offset.storage.partitions": 1}
     source = Stepper(node.address, settings | {"exactly.once.source.support": exactly_once})
     node.broker.create_topic("quiet")
@@ -278,10 +292,7 @@ def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(node, ex
         assert source.write("quiet") is None
         source.write("quiet")
         # A write of the ends that outlasts the rollback would stop an exactly-once task too.
-        eventually(
-            lambda: any(b'"end":2' in each.value for each in read_topic(node.address, "offsets", 1))
-        )
-        time.sleep(0.3)  # for its response
+        eventually(lambda: stored.get("quiet", 0) >= 20)
         node.restart(put_back=True)
         error = source.write("t")
     if exactly_once == "enabled":

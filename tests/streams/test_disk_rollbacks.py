@@ -3,6 +3,8 @@
 import shutil
 from contextlib import closing
 
+import pytest
+
 from barnabas.admin import OffsetSpec
 from barnabas.serialization import Long, String
 from barnabas.streams import KafkaStreams, StreamsBuilder
@@ -10,6 +12,12 @@ from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL
 from tests.connect.workers import eventually, produce
+from tests.support.skew import MINUTE_MS, skew_clients
+
+
+@pytest.fixture(autouse=True, params=[0, 10, -10])
+def _clients_ahead_minutes(request, monkeypatch):
+    skew_clients(monkeypatch, request.param * MINUTE_MS)
 
 
 def test_a_local_store_is_rebuilt_after_a_rollback_but_not_after_a_move(tmp_path, caplog):
@@ -33,6 +41,7 @@ def test_a_local_store_is_rebuilt_after_a_rollback_but_not_after_a_move(tmp_path
     for copy in ("moved", "rolled back"):
         shutil.copytree(tmp_path / "old", tmp_path / copy)
     assert count("moved", "first", "a") == {"a": 2}
+    assert count("moved", "first", "a") == {"a": 3}
     assert "restored from the start" not in caplog.text
     count("rolled back", "second", "bcd")
     assert count("rolled back", "first", "ab") == {"a": 2, "b": 2}

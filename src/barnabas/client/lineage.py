@@ -44,12 +44,14 @@ from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
 from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
-from barnabas.wire.private_tags import encode_tag, find_tag
+from barnabas.wire.private_tags import CLOCK, CLOCK_READING, encode_tag, find_tag
 
 if TYPE_CHECKING:
     from barnabas.client.producer.blocking import Producer
 
 _BROKER_WAIT_S: Final = 5
+_CLOCK_READINGS: Final = 3
+"""A delay hides part of a skew, so the best of several readings counts."""
 _INFLATE_LIMIT: Final = 128 << 20
 
 
@@ -255,7 +257,10 @@ async def copy_ids(cluster: Cluster) -> set[str]:
 
 
 async def read_rollbacks(admin: Admin) -> list[Departure]:
-    """The rollbacks that the running brokers know of. Raises `ClientError` if none answers."""
+    """The rollbacks that the running brokers know of, with their times on this machine's clock.
+
+    Raises `ClientError` if none answers.
+    """
     return await _rollbacks(admin._calls().cluster)
 
 
@@ -266,9 +271,10 @@ def read_rollbacks_blocking(admin: BlockingAdmin) -> list[Departure]:
 
 async def _rollbacks(cluster: Cluster) -> list[Departure]:
     found: list[Departure] = []
-    for payload in sorted(await _ask_brokers(cluster, ROLLBACKS)):
+    for payload, skew_ms in sorted((await _ask_brokers(cluster, ROLLBACKS)).items()):
         with suppress(msgspec.DecodeError, ValueError):
-            found += msgspec.json.decode(payload, type=list[Departure])
+            recorded = msgspec.json.decode(payload, type=list[Departure])
+            found += [each.shifted(skew_ms) for each in recorded]
     return found
 
 
@@ -279,20 +285,36 @@ def connections_opened(admin: BlockingAdmin, producer: Producer[bytes, bytes]) -
     return opened + admin._admin._calls().cluster.connections_opened
 
 
-async def _ask_brokers(cluster: Cluster, tag: int) -> set[bytes]:
-    request, found = ApiVersionsRequest("barnabas", __version__), set()
+async def _ask_brokers(cluster: Cluster, tag: int) -> dict[bytes, int]:
+    """Each answer to a tag, and by how many ms this clock is ahead of that broker's."""
+    found: dict[bytes, int] = {}
+    request = ApiVersionsRequest("barnabas", __version__)
     request.unknown_tags = encode_tag(tag)
 
     async def ask(node: int | None) -> None:
-        response = await cluster.ask(request, ApiVersionsResponse, node=node)
-        if payload := find_tag(response.unknown_tags, tag):
-            found.add(payload)
+        for _ in range(_CLOCK_READINGS):
+            sent_ms = cluster.ports.clock.wall_ms()
+            response = await cluster.ask(request, ApiVersionsResponse, node=node)
+            skew_ms = _skew_ms(response, sent_ms, cluster.ports.clock.wall_ms())
+            if payload := find_tag(response.unknown_tags, tag):
+                found[payload] = max(found.get(payload, 0), skew_ms, key=abs)
+            if not skew_ms:
+                break
 
     await cluster.retrying(lambda: ask(None))
     with suppress(TimeoutError):
         async with asyncio.timeout(_BROKER_WAIT_S):
             await asyncio.gather(*map(ask, cluster.metadata.nodes), return_exceptions=True)
     return found
+
+
+def _skew_ms(response: ApiVersionsResponse, sent_ms: int, received_ms: int) -> int:
+    """The least skew that explains the broker's reading, so a slow response shows none."""
+    reading = find_tag(response.unknown_tags, CLOCK) or b""
+    if len(reading) != CLOCK_READING.size:
+        return 0
+    theirs_ms: int = CLOCK_READING.unpack(reading)[0]
+    return min(max(theirs_ms, sent_ms), received_ms) - theirs_ms
 
 
 async def _fetch(cluster: Cluster, name: tuple[str, int], offset: int, max_bytes: int) -> _Fetched:

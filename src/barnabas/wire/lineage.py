@@ -29,7 +29,8 @@ A restored cluster also has one under its cluster id, for counters whose topic w
 COPY_ID: Final = 16_002
 """A tag of ApiVersions. The response has an id if the node is a copy that was not adopted."""
 ROLLBACKS: Final = 16_003
-"""A tag of ApiVersions. The response has the node's latest rollbacks: a JSON list of `Departure`."""
+"""A tag of ApiVersions. The response has the node's latest rollbacks, a JSON list of `Departure`,
+and the tag `CLOCK`."""
 ROLLBACK_EPOCHS: Final = 1_000
 """A rollback skips at least this many leader epochs."""
 GENERATION_BITS: Final = 40
@@ -64,6 +65,12 @@ class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
     def may_have_lost(self, written_ms: int | None) -> bool:
         """Whether this is a rollback to a copy from before that time."""
         return written_ms is not None and self.time_ms <= written_ms < self.noticed_ms
+
+    def shifted(self, skew_ms: int) -> Departure:
+        """This rollback on a clock that is `skew_ms` ahead of the one that recorded it."""
+        return msgspec.structs.replace(
+            self, time_ms=self.time_ms + skew_ms, noticed_ms=self.noticed_ms + skew_ms
+        )
 
     def point(self, partition: int) -> Point:
         """A partition that was added after the copy shares nothing."""

@@ -74,5 +74,6 @@ def handle(broker: Broker, request: Request, message: ApiVersionsRequest) -> Api
     elif find_tag(message.unknown_tags, COPY_ID) is not None:
         response.unknown_tags = encode_tag(COPY_ID, broker.owned().copy_id.encode())
     elif find_tag(message.unknown_tags, ROLLBACKS) is not None:
-        response.unknown_tags = encode_tag(ROLLBACKS, msgspec.json.encode(broker.owned().rollbacks))
+        rollbacks = encode_tag(ROLLBACKS, msgspec.json.encode(broker.owned().rollbacks))
+        response.unknown_tags = clock_tag(broker.checked_clock) + rollbacks
     return response
