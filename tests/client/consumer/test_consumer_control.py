@@ -1,11 +1,16 @@
 """Start offsets, lag, pause, unsubscribe and transactional commits of the consumer."""
 
+import threading
 import time
 
 import pytest
 
 from barnabas import GroupMetadata, KafkaError, OffsetAndMetadata
+from barnabas.client.consumer.member import Member
+from barnabas.client.membership.events import CommitAnswered
 from barnabas.sync import Admin, Consumer, Producer
+from barnabas.wire.errors import ErrorCode
+from barnabas.wire.messages.join_group_response import JoinGroupResponse
 from tests.client.consumer.consuming import PROTOCOLS, send, settings
 
 
@@ -85,3 +90,37 @@ def test_a_transaction_commits_metadata_and_is_fenced_by_the_generation(node, to
         stale = group._replace(generation_id=group.generation_id + 1)
         with pytest.raises(KafkaError, match="ILLEGAL_GENERATION"), producer.transaction():
             producer.send_offsets_to_transaction({(topic, 0): 2}, stale)
+
+
+@pytest.mark.parametrize("refusal_first", [True, False])
+def test_a_commit_that_races_the_members_own_join_loses_nothing(
+    node, topic, monkeypatch, refusal_first
+):
+    """They use two connections, so the commit can arrive in a generation that the member has not heard of."""
+    feed, held, refusals, joined = Member.feed, [], [], threading.Event()
+
+    def reordered(member, event):
+        events = [event]
+        if isinstance(getattr(event, "response", None), JoinGroupResponse) and not joined.is_set():
+            held.append(events.pop())
+            joined.set()
+        elif isinstance(event, CommitAnswered) and held:
+            refusals.append(event.code)
+            events.insert(int(refusal_first), held.pop())
+        for each in events:
+            feed(member, each)
+
+    send(node, topic, 0, 1, partition=0)
+    node.create_topic(f"{topic}-more")
+    own = {"partition_assignment_strategy": "cooperative-sticky", "enable_auto_commit": False}
+    with Consumer(
+        topic, **settings(node, group_id=topic, group_protocol="classic", **own)
+    ) as consumer:
+        assert offsets(consumer, 1) == [(0, 0)]
+        monkeypatch.setattr(Member, "feed", reordered)
+        consumer.subscribe([topic, f"{topic}-more"])
+        assert joined.wait(60)
+        consumer.commit()
+        assert refusals == [ErrorCode.ILLEGAL_GENERATION]
+        assert consumer.committed((topic, 0))[topic, 0].offset == 1
+        assert offsets(consumer, 1) == [(0, 1)]

@@ -112,6 +112,8 @@ class OffsetCommitter:
             self._notify(code, member[1])
         if not refused:
             return
+        if ErrorCode.ILLEGAL_GENERATION in refused.values() and self._is_still(*member):
+            raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "the group is rebalancing")
         if any(code in _FENCED for code in refused.values()):
             raise CommitRefused(refused)
         code = next(iter(refused.values()))
@@ -122,6 +124,11 @@ class OffsetCommitter:
         raise broker_error(
             code, ", ".join(f"{name[0]}-{name[1]}" for name in sorted(refused)), "Read"
         )
+
+    def _is_still(self, member_id: str, generation: int) -> bool:
+        """Whether the member is in that generation or the next, with no other owner in between."""
+        unbroken = ((member_id, generation), (member_id, generation + 1))
+        return self.member is not None and self.member.core.commits_as in unbroken
 
     def _notify(self, code: ErrorCode, generation: int) -> None:
         if self.member is not None:

@@ -379,6 +379,8 @@ class JoinSyncMember(ABC):
             self._lose_coordinator(now)
         if generation != self.generation or generation < 0:
             return
+        if code == ErrorCode.ILLEGAL_GENERATION and self.phase is Phase.JOINING:
+            return  # the next generation is on its way, over another connection
         if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION):
             self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
         elif code == ErrorCode.FENCED_INSTANCE_ID:
