@@ -155,6 +155,22 @@ def test_who_is_killed_may_have_been_put_out_before() -> None:
     assert rules(read_events(lines)) == {"fenced"}
 
 
+def test_an_assignment_that_is_reported_late_does_not_prove_membership() -> None:
+    """A member wakes from a pause, finishes its old rebalance, and only then learns that it is out."""
+    one, two = '"group":"g","partitions":[["t",0]]', '"group":"g","partitions":[["t",1]]'
+    lines = [
+        f'{{"event":"assigned","client":"a","at":1,{one},"generation":1}}',
+        f'{{"event":"assigned","client":"b","at":2,{one},"generation":3}}',
+        f'{{"event":"revoked","client":"a","at":3,{one}}}',
+        f'{{"event":"assigned","client":"a","at":4,{two},"generation":2}}',
+        f'{{"event":"lost","client":"a","at":5,{two}}}',
+    ]
+    assert rules(read_events(lines)) == set()
+    assert rules(read_events(lines[:-1])) == {"owned twice"}
+    lines[3] = lines[3].replace('"generation":2', '"generation":3')
+    assert rules(read_events(lines)) == {"owned twice"}
+
+
 def test_a_commit_without_an_answer_may_come_into_effect_behind_a_later_one() -> None:
     """That very offset, once its client has given up waiting."""
 

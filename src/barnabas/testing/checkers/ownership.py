@@ -99,6 +99,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
     open_ones: dict[tuple[str, str, Place], int] = {}
     unsure: dict[tuple[str, str], list[tuple[Place, int]]] = {}
     generations: dict[tuple[str, str], int] = {}
+    newest: dict[str, int] = {}
 
     def end(group: str, client: str, place: Place, at: float, *, zombie: bool) -> None:
         begun = open_ones.pop((group, client, place), None)
@@ -108,9 +109,10 @@ def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
             mine.append(_Tenure(client, begun, at, zombie))
 
     def is_member(group: str, client: str, generation: int | None) -> None:
-        """Record that the client is certainly a member, unless the event has nothing new."""
+        """Record that the client is certainly a member, unless the generation is an old one."""
         known = generations.get((group, client), -1)
-        if generation is None or generation > known:
+        newest[group] = max(newest.get(group, -1), generation or 0)
+        if generation is None or known < generation == newest[group]:
             unsure.pop((group, client), None)
             generations[group, client] = known if generation is None else generation
 
