@@ -111,6 +111,22 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(
+    item: pytest.Item, nextitem: pytest.Item | None
+) -> Generator[None, object, object]:
+    """Freeze the heap again after each file, because a simulated world unfreezes it.
+
+    A collection of the whole heap stops every node in this process for seconds.
+    """
+    try:
+        return (yield)
+    finally:
+        if nextitem is not None and nextitem.path != item.path:
+            gc.collect()
+            gc.freeze()
+
+
 def pytest_report_header() -> str:
     """Print the seed at the top of every run."""
     return f"seed: {SEED} (BARNABAS_SEED={SEED} repeats this run)"
