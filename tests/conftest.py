@@ -52,6 +52,16 @@ os.environ.update(
 )
 
 STARTED = time.monotonic()
+#: Files with a test that takes minutes. At the end of a run, it would leave the other workers idle.
+LONGEST = (
+    "tests/backup/test_drill.py",
+    "tests/examples/test_demo.py",
+    "tests/project/test_readme.py",
+    "tests/project/test_wheel.py",
+    "tests/server/handlers/test_differential.py",
+    "tests/server/log/test_compaction_beside_kafka.py",
+    "tests/server/storage/test_swap.py",
+)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell that starts a run in the background has it ignored, and so would the programs that
@@ -109,6 +119,12 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """The longest files begin first. The others keep their shuffled order."""
+    items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
