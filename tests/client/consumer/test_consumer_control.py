@@ -1,11 +1,14 @@
 """Start offsets, lag, pause, unsubscribe and transactional commits of the consumer."""
 
+import asyncio
 import threading
 import time
 
 import pytest
 
-from barnabas import GroupMetadata, KafkaError, OffsetAndMetadata
+import barnabas
+from barnabas import CommitRefused, GroupMetadata, KafkaError, OffsetAndMetadata
+from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.member import Member
 from barnabas.client.membership.events import CommitAnswered
 from barnabas.sync import Admin, Consumer, Producer
@@ -124,3 +127,28 @@ def test_a_commit_that_races_the_members_own_join_loses_nothing(
         assert refusals == [ErrorCode.ILLEGAL_GENERATION]
         assert consumer.committed((topic, 0))[topic, 0].offset == 1
         assert offsets(consumer, 1) == [(0, 1)]
+
+
+def test_a_commit_is_not_retried_after_the_partition_had_another_owner(node, topic, monkeypatch):
+    commit, name = Coordinator.commit, (topic, 0)
+
+    async def run():
+        own = settings(node, group_id=topic, enable_auto_commit=False)
+        async with barnabas.Consumer(**own) as consumer:
+
+            async def overtaken(coordinator, _offsets, *member):
+                monkeypatch.setattr(Coordinator, "commit", commit)
+                await consumer.assign([(topic, 1)])
+                await commit(coordinator, {name: OffsetAndMetadata(2)}, *member)
+                await consumer.assign([name])
+                return {name: ErrorCode.REBALANCE_IN_PROGRESS}
+
+            await consumer.assign([name])
+            await consumer.committed(name)
+            monkeypatch.setattr(Coordinator, "commit", overtaken)
+            with pytest.raises(CommitRefused):
+                await consumer.commit({name: 1})
+            assert (await consumer.committed(name))[name].offset == 2
+
+    send(node, topic, 0, 1, partition=0)
+    asyncio.run(run())

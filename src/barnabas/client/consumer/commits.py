@@ -55,7 +55,7 @@ class OffsetCommitter:
         """Commit `offsets`, or all that was handed out. Raises `CommitRefused`, `KafkaError`."""
         async with self._lock:
             if offsets is not None:
-                await self._commit_with_retries(dict(self._subscriptions.checked(offsets)))
+                await self._commit_with_retries(dict(offsets))
                 return
             await self._commit_with_retries(self._subscriptions.to_commit(processed_only=False))
         self._subscriptions.refuse_late()
@@ -73,9 +73,13 @@ class OffsetCommitter:
         self, wanted: dict[TopicPartition, OffsetAndMetadata], *, wait_for_topics: bool = True
     ) -> None:
         """Retry until every offset is committed or refused."""
+        find = self._subscriptions.find
+        owned = {name: find(name) for name in self._subscriptions.checked(wanted)}
 
         async def attempt() -> None:
-            self._subscriptions.checked(wanted)
+            # A partition that has come back may have had another owner, who committed further.
+            if lost := [name for name in wanted if find(name) is not owned[name]]:
+                raise CommitRefused(lost)
             self._drop_recreated(wanted)
             if not wanted:
                 return
