@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.progress import CONTROL, Failure, K, Progress, V
+from barnabas.client.admin.recent_topics import RecentTopics
 from barnabas.client.admin.routes import Route, all_brokers, any_node, brokers
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
@@ -54,6 +55,7 @@ class Calls:
 
     def __init__(self, cluster: Cluster, config: AdminConfig) -> None:
         self.cluster = cluster
+        self.recent = RecentTopics(cluster.ports.clock)
         self._config = config
 
     async def each(
@@ -72,7 +74,7 @@ class Calls:
         clock, config = self.cluster.ports.clock, self.cluster.config
         limit = config.api_timeout_ms if timeout_ms is None else timeout_ms
         deadline = clock.monotonic_ms() + limit
-        progress: Progress[K, V] = Progress(items, retried)
+        progress: Progress[K, V] = Progress(items, retried, self.recent)
         late = RequestTimedOut(f"no answer within {limit / 1000:g} s")
         repeats = 0
         while progress.left:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from barnabas.client.admin.base import check, failure, strings
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.groups import Groups
-from barnabas.client.admin.progress import COORDINATOR, Failure
+from barnabas.client.admin.progress import COORDINATOR, UNKNOWN_TOPIC, Failure
 from barnabas.client.admin.routes import GROUP, by_topic, coordinator, coordinators
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.fetching.core import TopicPartition
@@ -143,7 +143,7 @@ class GroupOffsets(Groups):
             offsets,
             ask,
             route=coordinator(GROUP, group_id),
-            retried=COORDINATOR | {ErrorCode.REBALANCE_IN_PROGRESS},
+            retried=COORDINATOR | UNKNOWN_TOPIC | {ErrorCode.REBALANCE_IN_PROGRESS},
             timeout_ms=timeout_ms,
         )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable, Mapping
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping
 from typing import Final, Generic, TypeVar
 
 from barnabas.client.admin.errors import AdminError, item_text
@@ -41,17 +41,20 @@ LEADER: Final = frozenset(
     }
 )
 """What a request for a leader is repeated after, with newer metadata."""
-_UNKNOWN: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
+UNKNOWN_TOPIC: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 
 
 class Progress(Generic[K, V]):
     """Pending items are in `left`, in their original order.
 
     `retried` holds the error codes to retry. Connection errors and timeouts are always retried, as
-    in Kafka's client.
+    in Kafka's client. So is an unknown topic, for the items in `recent`.
     """
 
-    def __init__(self, items: Iterable[K], retried: Collection[ErrorCode]) -> None:
+    def __init__(
+        self, items: Iterable[K], retried: Collection[ErrorCode], recent: Container[object] = ()
+    ) -> None:
+        self._recent = recent
         self._left: dict[K, Failure | None] = dict.fromkeys(items)
         self._retried = retried
         self._unknown: dict[K, int] = {}
@@ -103,9 +106,11 @@ class Progress(Generic[K, V]):
             return False
         if isinstance(error, ClientError):
             return True
+        if error.code in UNKNOWN_TOPIC and item in self._recent:
+            return True
         if error.code not in self._retried:
             return False
-        if error.code in _UNKNOWN:
+        if error.code in UNKNOWN_TOPIC:
             times = self._unknown[item] = self._unknown.get(item, 0) + 1
             return times <= UNKNOWN_RETRIES
         return True

@@ -9,7 +9,7 @@ from barnabas.client.admin.base import allowed, check, failure, strings
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.group_offsets import GroupOffsets
 from barnabas.client.admin.groups import SHARE, GroupDescription, GroupMember
-from barnabas.client.admin.progress import COORDINATOR, LEADER, Failure
+from barnabas.client.admin.progress import COORDINATOR, LEADER, UNKNOWN_TOPIC, Failure
 from barnabas.client.admin.routes import GROUP, by_topic, coordinator, coordinators
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.messages.alter_share_group_offsets_request import (
@@ -176,7 +176,7 @@ class ShareGroups(GroupOffsets):
             offsets,
             ask,
             route=coordinator(GROUP, group_id),
-            retried=COORDINATOR,
+            retried=COORDINATOR | UNKNOWN_TOPIC,
             timeout_ms=timeout_ms,
         )
 

@@ -10,6 +10,7 @@ from barnabas.client.admin.base import Area, allowed, check, failure
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource
 from barnabas.client.admin.progress import CONTROL, Failure
+from barnabas.client.admin.recent_topics import RecentTopic
 from barnabas.client.admin.routes import any_node, controller
 from barnabas.client.admin.topic_pages import PartitionDescription, TopicDescription, pages
 from barnabas.wire import uuids
@@ -114,20 +115,26 @@ class Topics(Area):
         Example:
             await admin.create_topics([NewTopic("users", 6, configs={"cleanup.policy": "compact"})])
         """
-        wanted = {topic.name: topic for topic in topics}
+        calls, wanted = self._calls(), {topic.name: topic for topic in topics}
 
         async def ask(attempt: Attempt, names: list[str]) -> dict[str, CreatedTopic | Failure]:
             request = CreateTopicsRequest(
                 [_creatable(wanted[name]) for name in names], attempt.timeout_ms, validate_only
             )
             answer = await attempt.ask(request, CreateTopicsResponse)
+            calls.recent.add(
+                RecentTopic(each.name, each.num_partitions, each.topic_id)
+                for each in answer.topics
+                if not validate_only
+                and each.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+            )
             return {
                 each.name: failure(each.error_code, each.error_message) or _created(each)
                 for each in answer.topics
             }
 
         retried = _WITH_QUOTA if retry_on_quota_violation else CONTROL
-        return await self._calls().each(
+        return await calls.each(
             wanted, ask, route=controller, retried=retried, timeout_ms=timeout_ms
         )
 
@@ -176,9 +183,9 @@ class Topics(Area):
             return found
 
         retried = _WITH_QUOTA if retry_on_quota_violation else CONTROL
-        await self._calls().each(
-            _topics(topics), ask, route=controller, retried=retried, timeout_ms=timeout_ms
-        )
+        calls, wanted = self._calls(), _topics(topics)
+        calls.recent.forget(wanted)
+        await calls.each(wanted, ask, route=controller, retried=retried, timeout_ms=timeout_ms)
 
     async def list_topics(
         self, *, list_internal: bool = False, timeout_ms: int | None = None
@@ -269,20 +276,24 @@ class Topics(Area):
         Example:
             await admin.create_partitions({"orders": 12})
         """
+        calls = self._calls()
 
         async def ask(attempt: Attempt, names: list[str]) -> dict[str, Failure | None]:
             request = CreatePartitionsRequest(
                 [_more(name, counts[name]) for name in names], attempt.timeout_ms, validate_only
             )
             answer = await attempt.ask(request, CreatePartitionsResponse)
+            if not validate_only:
+                grown = {each.name for each in answer.results if not each.error_code}
+                calls.recent.add(
+                    RecentTopic(t.name, t.count) for t in request.topics if t.name in grown
+                )
             return {
                 each.name: failure(each.error_code, each.error_message) for each in answer.results
             }
 
         retried = _WITH_QUOTA if retry_on_quota_violation else CONTROL
-        await self._calls().each(
-            counts, ask, route=controller, retried=retried, timeout_ms=timeout_ms
-        )
+        await calls.each(counts, ask, route=controller, retried=retried, timeout_ms=timeout_ms)
 
 
 def _topics(topics: Iterable[Topic]) -> list[Topic]:
