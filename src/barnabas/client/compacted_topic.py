@@ -40,7 +40,7 @@ async def ensure_topic(
     Without a `factor` it has as many replicas as there are brokers, up to three.
     """
     if factor is None:
-        factor = min(3, len((await admin.describe_cluster()).brokers))
+        factor = min(3, await _count_brokers(admin, name))
     try:
         await admin.create_topics([NewTopic(name, partitions, factor, configs)])
     except AdminError as error:
@@ -56,6 +56,16 @@ async def ensure_topic(
             return False
         raise UnusableTopic(f"the topic {name} can't be created: {cause}") from cause
     return True
+
+
+async def _count_brokers(admin: Admin, topic: str) -> int:
+    """A broker that has just started answers before it lists any broker, even itself."""
+    deadline = monotonic_ms() + NEW_TOPIC_MS
+    while not (brokers := (await admin.describe_cluster()).brokers):
+        if monotonic_ms() >= deadline:
+            raise UnusableTopic(f"the topic {topic} can't be created: the cluster lists no broker")
+        await asyncio.sleep(0.1)
+    return len(brokers)
 
 
 async def _is_missing(admin: Admin, name: str) -> bool:

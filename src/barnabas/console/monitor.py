@@ -58,6 +58,7 @@ class Monitor:
     def __init__(self, settings: Mapping[str, object], ports: HostPorts) -> None:
         self._settings, self._ports = admin_settings(settings, {}), ports
         self._client: Cluster | None = None
+        self._admin: Admin | None = None
         self._viewed = time.monotonic()
         self.ready = asyncio.Event()
         """Set once the cluster has answered, or has failed to."""
@@ -94,8 +95,11 @@ class Monitor:
 
     @property
     def admin(self) -> Admin:
-        """As `client`."""
-        return Admin.over(self.client)
+        """As `client`. All requests share it, so that it knows the topics that it has created."""
+        client = self.client
+        if self._admin is None:
+            self._admin = Admin.over(client)
+        return self._admin
 
     def viewed(self) -> None:
         """Sampling stops when no page has asked for ten minutes."""

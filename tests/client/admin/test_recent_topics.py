@@ -1,9 +1,14 @@
 """An Admin can use a topic as soon as it has created it, also where the broker lags."""
 
+import asyncio
+from dataclasses import replace
+
 import pytest
 
+import barnabas
 from barnabas import KafkaError
 from barnabas.admin import AdminError, ConfigResource, NewTopic, OffsetSpec, ResourceType
+from barnabas.client import compacted_topic
 from barnabas.client.admin import recent_topics
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.progress import UNKNOWN_RETRIES
@@ -109,3 +114,23 @@ def test_a_topic_that_is_deleted_or_not_new_fails_at_once(connect, lag, monkeypa
         with pytest.raises(AdminError, match="UNKNOWN_TOPIC"):
             admin.describe_topics(["t"])
         assert len(left) == 1
+
+
+def test_a_default_replication_factor_waits_for_the_first_broker(monkeypatch):
+    describe, empty = barnabas.Admin.describe_cluster, [(), (), ()]
+
+    async def starting(admin):
+        found = await describe(admin)
+        return replace(found, brokers=empty.pop()) if empty else found
+
+    async def ensure(address):
+        async with barnabas.Admin(bootstrap_servers=address) as admin:
+            return await compacted_topic.ensure_topic(admin, "t", 1, None, {})
+
+    monkeypatch.setattr(barnabas.Admin, "describe_cluster", starting)
+    with Broker() as broker:
+        with monkeypatch.context() as patch:
+            patch.setattr(compacted_topic, "NEW_TOPIC_MS", 0)
+            with pytest.raises(compacted_topic.UnusableTopic, match="lists no broker"):
+                asyncio.run(ensure(broker.bootstrap_servers))
+        assert asyncio.run(ensure(broker.bootstrap_servers))
