@@ -123,8 +123,17 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The longest files begin first. The others keep their shuffled order."""
-    items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
+    """The longest files begin first, and the users of `apache_kafka` last. The rest stays shuffled.
+
+    Otherwise every worker would start a Kafka early, and an idle one takes processor time too.
+    """
+
+    def rank(item: pytest.Item) -> tuple[bool, bool]:
+        given = item.callspec.params if hasattr(item, "callspec") else {}
+        on_kafka = any(given.get(name) == "kafka" for name in ("served", "node", "bootstrap"))
+        return not item.nodeid.startswith(LONGEST), on_kafka
+
+    items.sort(key=rank)
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
