@@ -54,6 +54,8 @@ STOP_SECONDS = 90.0
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 # ApiVersions v0, correlation id 1, client id "probe": every broker answers it.
 PROBE = struct.pack(">ihhih5s", 15, 18, 0, 1, 5, b"probe")
+# Metadata v1 for no topics. The response begins with the number of brokers.
+LIST_BROKERS = struct.pack(">ihhih5si", 19, 3, 1, 1, 5, b"probe", 0)
 
 
 class ToolError(RuntimeError):
@@ -175,6 +177,18 @@ def answers(port: int, timeout: float = 5.0) -> bool:
         return False
 
 
+def lists_no_broker(port: int) -> bool:
+    """Kafka answers before it lists itself. librdkafka then waits for a controller until it times out."""
+    with (
+        contextlib.suppress(OSError),  # a listener that wants a login hangs up
+        socket.create_connection((HOST, port), timeout=START_SECONDS) as connection,
+        connection.makefile("rb") as response,
+    ):
+        connection.sendall(LIST_BROKERS)
+        return response.read(12)[8:] == bytes(4)
+    return False
+
+
 class Node(ABC):
     """One broker process on the loopback interface, with its directory; a context manager."""
 
@@ -236,13 +250,17 @@ class Node(ABC):
             time.sleep(0.005)
         self.answered_at = time.monotonic()
         # The port answers before the start is complete. Some tests have the node die in between.
-        while self.banner not in self.log_text()[earlier:]:
+        while self.banner not in self.log_text()[earlier:] or not self.is_ready():
             if self.process is None or self.process.poll() is not None:
                 return
             if time.monotonic() > deadline:
                 self.kill()
                 raise ToolError(f"{self.name} does not finish its start:\n{self.log_tail()}")
             time.sleep(0.005)
+
+    def is_ready(self) -> bool:
+        """Whether a node that answers can be used. `start` waits for it."""
+        return True
 
     def stop(self) -> int:
         """SIGTERM, wait, and return the exit code; kills and raises when it does not end."""
@@ -369,6 +387,10 @@ class KafkaProcess(Node):
         self._write_properties()
         if not (self.data / "meta.properties").exists():
             self._format()
+
+    def is_ready(self) -> bool:
+        """Once it lists itself."""
+        return not lists_no_broker(self.port)
 
     def _format(self) -> None:
         java_tool(

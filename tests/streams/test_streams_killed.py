@@ -48,6 +48,7 @@ class Run:
         with Admin(bootstrap_servers=bootstrap) as admin:
             names = ("in", "names", "sums", "counts")
             admin.create_topics([NewTopic(name, PARTITIONS) for name in names])
+            admin.describe_topics(names)  # waits until the broker knows them
         self.reader = Consumer(bootstrap_servers=bootstrap, isolation_level="read_committed")
         self.reader.assign({(t, n): 0 for t in ("sums", "counts") for n in range(PARTITIONS)})
         with Producer(bootstrap_servers=bootstrap) as producer:

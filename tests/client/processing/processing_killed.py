@@ -31,7 +31,7 @@ class Line(NamedTuple):
 
 def lines(log: Path) -> list[Line]:
     """All notes, in their order."""
-    rows = map(str.split, log.read_text().splitlines())
+    rows = map(str.split, log.read_text().split("\n")[:-1])  # the last may be incomplete
     return [Line(kind, int(offset), key, int(pid)) for kind, offset, key, pid in rows]
 
 

@@ -11,19 +11,29 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from barnabas import Consumer, Producer
 from barnabas.wire.errors import ErrorCode, KafkaError
+from tests.support.node import until
 
 COUNT = 400
 NOISE = Random(126).randbytes(194 + 4 * COUNT)  # which no codec makes smaller
 
 
 def lower(address: str, topic: str, limit: int) -> None:
-    """Set max.message.bytes of a topic."""
-    entry = ConfigEntry(
-        "max.message.bytes", str(limit), incremental_operation=AlterConfigOpType.SET
-    )
-    resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
+    """Set max.message.bytes of a topic, and wait until the broker applies it."""
     admin = AdminClient({"bootstrap.servers": address})
-    admin.incremental_alter_configs([resource])[resource].result(30)
+
+    def change(name):
+        entry = ConfigEntry(name, str(limit), incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
+        admin.incremental_alter_configs([resource])[resource].result(30)
+        until(
+            lambda: (
+                admin.describe_configs([resource])[resource].result(30)[name].value == str(limit)
+            )
+        )
+
+    change("max.message.bytes")
+    # Kafka shows a change before it applies it, but applies it before it shows the next one.
+    change("file.delete.delay.ms")
 
 
 async def produce_while_the_limit_falls(

@@ -486,7 +486,9 @@ def test_a_partition_that_was_added_since_takes_records(broker: Served) -> None:
     ):
         producer.send("grows", b"a", partition=0).result(20)
         admin.create_partitions({"grows": 3})
+        admin.list_offsets({("grows", 2): 0})  # waits until the broker knows it
         assert producer.send("grows", b"b", partition=2).result(20).partition == 2
         admin.create_partitions({"grows": 4})
+        admin.list_offsets({("grows", 3): 0})  # waits until the broker knows it
         producer.send_many("grows", [b"c"], partition=3)
         producer.flush()
