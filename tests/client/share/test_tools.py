@@ -10,11 +10,13 @@ from dataclasses import fields
 
 import pytest
 
+from barnabas.cli.admin import queues
 from barnabas.client.share.settings import ShareConfig
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import Queue, take
 from tests.console.running import console, eventually
+from tests.support.clusters import barnabas
 from tests.support.node import BARNABAS, Shell
 from tests.support.paths import REPOSITORY
 from tests.support.served import FAST
@@ -183,3 +185,20 @@ def test_a_redrive_names_the_other_groups_and_asks(served):
         os.close(terminal)
         assert "also read asked, and will see the records too: audit, mailers." in done.stderr
         assert len(shell.json("dlq", "list", "dlq.asked")) == waiting
+
+
+def test_a_queue_is_ready_only_when_the_broker_shows_its_settings(monkeypatch):
+    real, stale = queues._configs, []
+
+    async def lagging(admin, kind, name):
+        return await real(admin, kind, stale.pop() if stale and kind.name == "GROUP" else name)
+
+    monkeypatch.setattr(queues, "_configs", lagging)
+    with Broker() as broker:
+        create = ("queues", "create", "jobs", "-b", broker.bootstrap_servers)
+        stale += ["without-settings"] * 6
+        with monkeypatch.context() as patch:
+            patch.setattr(queues, "PROPAGATION_MS", 0)
+            assert "Run this command again" in barnabas(*create, ok=False).stderr
+        assert "is a queue" in barnabas(*create).stderr
+        assert not stale
