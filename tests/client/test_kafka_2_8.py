@@ -17,7 +17,7 @@ from barnabas.admin import (
 )
 from barnabas.sync import Admin, Consumer, Producer
 from tests.interop.fixtures import absent
-from tests.interop.kafka import HOST, Node, free_port
+from tests.interop.kafka import HOST, Node, free_port, lists_no_broker
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.interop
@@ -28,6 +28,9 @@ JAVA = ["java", "-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"
 
 class OldKafka(Node):
     name = "kafka-2.8"
+
+    def is_ready(self):
+        return not lists_no_broker(self.port)
 
     def command(self):
         settings = {

@@ -136,6 +136,8 @@ def test_a_cluster_moves_from_kafka_to_barnabas_and_back(
         for replicas in ([1, 2, 3], [2, 1, 3], [1, 3, 2]):
             load.flows()
             move_leaders(two.address, "orders", replicas)
+        eventually(lambda: {p[0] for p in partitions_of(kafka.address, "orders")} == {1})
+        load.flows()
         barnabas("cluster", "verify", "-b", kafka.address)
         doctor = barnabas("doctor", "-b", kafka.address, ok=None)
         assert "error" not in doctor.stdout

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from io import BytesIO, StringIO, TextIOWrapper
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 from uuid import uuid4
@@ -226,4 +227,6 @@ class Load:
         finally:
             consumer.close()
         assert self._sent > 0
-        assert found == {n: list(range(self._sent)) for n in range(self._partitions)}
+        for n in range(self._partitions):
+            jumps = [(a, b) for a, b in pairwise([-1, *found[n]]) if b != a + 1]
+            assert found[n] == list(range(self._sent)), f"partition {n} jumps: {jumps[:10]}"

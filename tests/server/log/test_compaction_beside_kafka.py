@@ -28,6 +28,7 @@ from tests.interop.seen import read_all
 from tests.interop.swap import DYNAMIC, Swap
 from tests.interop.swap_files import DAMAGE, DUMP, dump, files_of
 from tests.interop.swap_work import CODECS, FIRST_TIMESTAMP
+from tests.support.node import until
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -111,6 +112,12 @@ def alter(node: Node, **configs: str) -> None:
         resources.append(ConfigResource(ResourceType.TOPIC, topic, incremental_configs=changes))
     for done in admin.incremental_alter_configs(resources).values():
         done.result(WAIT_SECONDS)
+
+    def shown():
+        found = [done.result(WAIT_SECONDS) for done in admin.describe_configs(resources).values()]
+        return all(own[each.name].value == each.value for own in found for each in changes)
+
+    until(shown)
 
 
 def compact(node: Node, home: Path) -> None:
@@ -215,12 +222,14 @@ def test_both_keep_the_same(tmp_path: Path) -> None:
     shutil.copytree(theirs.data, tmp_path / "ours" / "data")
     ours = Swap(tmp_path / "ours", DYNAMIC, {})
     # Each time once: what is seen first in the second round is gone after the third.
-    for horizon in ("86400000", "1", "1"):
+    for turn, horizon in enumerate(("86400000", "1", "1")):
         views = []
         for node, swap in ((theirs.kafka, theirs), (ours.ours, ours)):
             node.start()
             if horizon == "1":
                 alter(node, delete_retention_ms=horizon, cleanup_policy="delete")
+                # Kafka shows a change before it applies it, but applies it before it shows the next.
+                alter(node, flush_ms=str(10**9 + turn))
                 with_one_segment_more(node)
             compact(node, swap.path)
             views.append(seen_by(node))

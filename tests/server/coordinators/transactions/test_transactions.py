@@ -9,6 +9,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from barnabas.sync import Admin
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_transactions_request import DescribeTransactionsRequest
 from barnabas.wire.messages.describe_transactions_response import DescribeTransactionsResponse
@@ -190,6 +191,9 @@ def leave_open(node: Node, turn: int) -> EndTxnRequest:
         made.produce("t", f"across-{turn}-{partition}".encode(), partition=partition)
     simple = reader(node, "travellers")
     places = [TopicPartition("t", partition, turn + 1) for partition in range(2)]
+    # librdkafka can hang in the next call while the group has no coordinator yet.
+    with Admin(bootstrap_servers=node.address) as admin:
+        admin.list_consumer_group_offsets(["travellers"])
     made.send_offsets_to_transaction(places, simple.consumer_group_metadata(), WAIT_SECONDS)
     simple.close()
     assert made.flush(WAIT_SECONDS) == 0
