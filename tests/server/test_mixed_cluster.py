@@ -132,7 +132,7 @@ def test_a_cluster_moves_from_kafka_to_barnabas_and_back(
     move_leaders(two.address, "orders", [1])
     transact_and_consume(everybody, "under-kafka")
 
-    with Load(everybody, "orders", 3) as load:
+    with Load(everybody, "orders", 3, pipelined=False) as load:
         for replicas in ([1, 2, 3], [2, 1, 3], [1, 3, 2]):
             load.flows()
             move_leaders(two.address, "orders", replicas)
@@ -195,7 +195,7 @@ def test_kafka_4_3_votes_and_replicates_and_its_directory_opens(
         "topics", "create", "orders", "--partitions", 2, "--replication-factor", 3,
         "-b", kafka.address,
     )  # fmt: skip
-    with Load(everybody, "orders", 2) as load:
+    with Load(everybody, "orders", 2, pipelined=False) as load:
         for replicas in ([1, 2, 3], [3, 1, 2]):
             move_leaders(one.address, "orders", replicas)
             load.flows()

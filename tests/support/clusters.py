@@ -133,7 +133,15 @@ class Member(Node):
 class Load:
     """An idempotent librdkafka producer that sends numbered events until it is closed."""
 
-    def __init__(self, bootstrap: str, topic: str, partitions: int) -> None:
+    def __init__(
+        self, bootstrap: str, topic: str, partitions: int, *, pipelined: bool = True
+    ) -> None:
+        """Turn `pipelined` off where Apache Kafka becomes a leader.
+
+        It calls the batch behind a refused one out of order, and librdkafka then stores records
+        twice (confluentinc/librdkafka#4953).
+        """
+        self._pipelined = pipelined
         self._bootstrap, self._topic, self._partitions = bootstrap, topic, partitions
         self._producer = Producer(
             {
@@ -165,6 +173,8 @@ class Load:
 
     def _send(self) -> None:
         while not self._stop.wait(0.02):
+            if not self._pipelined and self._producer.flush(0.02):
+                continue
             for partition in range(self._partitions):
                 self._producer.produce(
                     self._topic,
