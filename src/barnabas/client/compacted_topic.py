@@ -64,7 +64,7 @@ async def _count_brokers(admin: Admin, topic: str) -> int:
     while not (brokers := (await admin.describe_cluster()).brokers):
         if monotonic_ms() >= deadline:
             raise UnusableTopic(f"the topic {topic} can't be created: the cluster lists no broker")
-        await asyncio.sleep(0.1)
+        await _sleep(100)
     return len(brokers)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
@@ -32,7 +31,6 @@ from barnabas.client.admin.recent_topics import PROPAGATION_MS
 from barnabas.client.admin.share_groups import ShareOffsets
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
-from barnabas.host.clock import monotonic_ms
 from barnabas.wire.errors import ErrorCode
 
 DEAD_LETTERS: Final = "errors.deadletterqueue.topic.name"
@@ -138,20 +136,21 @@ async def _create(cluster: Cluster, queue: _Queue) -> dict[str, str]:
     if letters in existing:
         await _set(admin, ResourceType.TOPIC, letters, _TAKES_LETTERS)
     await _set(admin, ResourceType.GROUP, queue.group, configs)
-    await _wait_for_dead_letters(admin, queue.group, letters)
+    await _wait_for_dead_letters(cluster, queue.group, letters)
     if (group is None or not group.members) and configs[RESET] == "earliest":
         await _start(admin, queue, len(cluster.metadata.topics[queue.topic].partitions))
     return configs
 
 
-async def _wait_for_dead_letters(admin: Admin, group: str, letters: str) -> None:
+async def _wait_for_dead_letters(cluster: Cluster, group: str, letters: str) -> None:
     """A broker that has not heard of the setting yet drops a rejected job."""
-    deadline = monotonic_ms() + PROPAGATION_MS
+    admin, clock = Admin.over(cluster), cluster.ports.clock
+    deadline = clock.monotonic_ms() + PROPAGATION_MS
     while (await _configs(admin, ResourceType.GROUP, group))[DEAD_LETTERS].value != letters:
-        if monotonic_ms() >= deadline:
+        if clock.monotonic_ms() >= deadline:
             text = f"The broker does not show the settings of {group} yet."
             raise Failure(text, hint="Run this command again before you start a worker.")
-        await asyncio.sleep(0.1)
+        await clock.sleep(100)
 
 
 async def _group_configs(admin: Admin, queue: _Queue) -> dict[str, str]:
