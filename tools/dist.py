@@ -70,8 +70,9 @@ def check_metadata(archive: Path) -> None:
         top = archive.name.removesuffix(".tar.gz")
         metadata = Metadata.from_email(opened.extractfile(f"{top}/PKG-INFO").read(), validate=True)
         changelog = opened.extractfile(f"{top}/CHANGELOG.md").read().decode()
-    if f"## {metadata.version}" not in changelog.splitlines():
-        raise DistError(f"CHANGELOG.md has no section '## {metadata.version}'. Add it.")
+    section = "## Unreleased" if metadata.version.is_devrelease else f"## {metadata.version}"
+    if section not in changelog.splitlines():
+        raise DistError(f"CHANGELOG.md has no section '{section}'. Add it.")
 
 
 def check_tracked(archive: Path, repository: Path) -> None:
