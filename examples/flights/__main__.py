@@ -6,12 +6,14 @@ AssertionError.
 
 from __future__ import annotations
 
+import argparse
 import json
 import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
@@ -99,7 +101,7 @@ def leader_of(cluster: ProcessCluster, but: int = -1) -> int:
     return found
 
 
-def produce(cluster: ProcessCluster) -> tuple[list[Flight], ClusterNode]:
+def produce(cluster: ProcessCluster, count: int) -> tuple[list[Flight], ClusterNode]:
     """Feed `barnabas produce`; kill the leader when half is fed. Returns the source and that node."""
     arguments = ["produce", TOPIC, "--format", "json", "--compression", "lz4", "--report"]
     print(f"      $ barnabas {' '.join(arguments)} < flights.jsonl", flush=True)
@@ -108,17 +110,17 @@ def produce(cluster: ProcessCluster) -> tuple[list[Flight], ClusterNode]:
         [BARNABAS, *arguments, "--bootstrap", cluster.address], stdin=subprocess.PIPE
     ) as producer:
         assert producer.stdin is not None
-        for flight in flights():
+        for flight in islice(flights(), count):
             producer.stdin.write(as_event(flight))
             source.append(flight)
-            if len(source) % 4096 == 0 or len(source) == FLIGHTS:
-                progress(len(source), FLIGHTS)
-            if len(source) == FLIGHTS // 2:
+            if len(source) % 4096 == 0 or len(source) == count:
+                progress(len(source), count)
+            if len(source) == count // 2:
                 killed = kill_leader(cluster)
         producer.stdin.close()
         code = producer.wait()
     assert code == 0, f"barnabas produce ended with {code}: not everything was acknowledged"
-    assert len(source) == FLIGHTS
+    assert len(source) == count
     return source, killed
 
 
@@ -206,16 +208,16 @@ def rejoin(cluster: ProcessCluster, node: ClusterNode) -> None:
     print("      the three replicas of each partition are identical, byte for byte")
 
 
-def tour(cluster: ProcessCluster) -> None:
-    """All steps on a fresh cluster."""
+def tour(cluster: ProcessCluster, count: int) -> None:
+    """All steps on a fresh cluster, with the first `count` flights."""
     step(1, f"Three nodes with empty directories in {cluster.directory}")
     cluster.start()
     print(f"      listening on {cluster.address}")
     step(2, "A topic with six partitions, three replicas of each")
     shape = ("--partitions", str(PARTITIONS), "--replication-factor", "3")
     barnabas(cluster, "topics", "create", TOPIC, *shape)
-    step(3, "All flights through the command line; the leader is killed half-way")
-    source, killed = produce(cluster)
+    step(3, f"{count:,} flights through the command line; the leader is killed half-way")
+    source, killed = produce(cluster, count)
     until = ends(cluster)
     print(f"      ends: {until}")
     step(4, "Read back from the two surviving nodes by confluent-kafka")
@@ -244,11 +246,21 @@ def has_java() -> bool:
 
 def main() -> None:
     """Run the tour in .cache/flights/cluster, which is made anew."""
+    parser = argparse.ArgumentParser(description="Send flights through three nodes and a failover.")
+    parser.add_argument(
+        "--limit",
+        type=int,
+        default=FLIGHTS,
+        help="send only so many flights (default: %(default)s)",
+    )
+    limit = parser.parse_args().limit
+    if limit < 1000:
+        parser.error("--limit must be at least 1000, so that every partition gets flights")
     directory = CACHE / "cluster"
     shutil.rmtree(directory, ignore_errors=True)
     cluster = ProcessCluster(directory, ["barnabas"] * 3)
     try:
-        tour(cluster)
+        tour(cluster, min(limit, FLIGHTS))
     finally:
         cluster.kill()
 
