@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 
 
 pytest_plugins = [
+    "tests.support.sets",
+    "tests.support.timings",
+    "tests.interop.recording",
     "tests.interop.fixtures",
     "tests.interop.connectors.fixtures",
     "tests.interop.zookeeper.fixtures",
@@ -55,11 +58,12 @@ STARTED = time.monotonic()
 #: Files with a test that takes minutes. At the end of a run, it would leave the other workers idle.
 LONGEST = (
     "tests/backup/test_drill.py",
-    "tests/examples/test_demo.py",
+    "tests/console/test_browser.py",
+    "tests/examples/test_use_cases.py",
     "tests/project/test_readme.py",
-    "tests/project/test_wheel.py",
     "tests/server/handlers/test_differential.py",
-    "tests/server/log/test_compaction_beside_kafka.py",
+    "tests/server/metadata_store/zookeeper/test_faults.py",
+    "tests/server/replicas/test_faults.py",
     "tests/server/storage/test_swap.py",
 )
 
@@ -128,10 +132,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     Otherwise every worker would start a Kafka early, and an idle one takes processor time too.
     """
 
+    from tests.support.sets import runs_on_kafka  # a plugin, which pytest must import first
+
     def rank(item: pytest.Item) -> tuple[bool, bool]:
-        given = item.callspec.params if hasattr(item, "callspec") else {}
-        on_kafka = any(given.get(name) == "kafka" for name in ("served", "node", "bootstrap"))
-        return not item.nodeid.startswith(LONGEST), on_kafka
+        return not item.nodeid.startswith(LONGEST), runs_on_kafka(item)
 
     items.sort(key=rank)
 

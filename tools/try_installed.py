@@ -2,8 +2,8 @@
 
     python tools/try_installed.py compiled|plain
 
-The argument is the form that the kernels must have. `make dist`, the wheels workflow and
-tests/project/test_wheel.py run this in clean environments, so it uses only the standard library.
+The argument is the form that the kernels must have. `make dist`, the wheels workflow and the
+tests run this in clean environments, so it uses only the standard library.
 """
 
 from __future__ import annotations

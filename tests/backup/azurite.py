@@ -7,11 +7,11 @@ import http.client
 import os
 from email.utils import formatdate
 
-from tests.connect.workers import eventually
 from tests.interop.connectors.installed import running
 from tests.interop.fixtures import absent
 from tests.interop.kafka import free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 HOME = REPOSITORY / ".cache" / "azurite"
 KEY = b"only for this test"

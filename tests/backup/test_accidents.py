@@ -13,7 +13,7 @@ from barnabas.host.object_stores.folder import FolderStore
 from barnabas.sync import Admin
 from barnabas.testing import Broker, Cluster
 from tests.backup.support import SMALL, backup, barnabas, committed, read, send
-from tests.connect.workers import eventually
+from tests.support.waiting import eventually
 
 DAY_MS = 86_400_000
 

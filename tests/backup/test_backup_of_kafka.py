@@ -11,8 +11,8 @@ from barnabas.wire.lineage import Position
 from barnabas.wire.uuids import to_text
 from tests.backup.support import SMALL, backup, barnabas, config, read, work
 from tests.backup.workload import PARTITIONS, Pipeline
-from tests.connect.workers import eventually
 from tests.support.served import kafka_alone
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -24,10 +24,10 @@ from barnabas.properties import dump
 from barnabas.sync import Producer, ShareConsumer
 from tests.backup.azurite import azurite
 from tests.backup.support import SMALL, barnabas, read
-from tests.connect.workers import eventually
 from tests.interop.connectors.seaweedfs import KEY, SECRET, seaweedfs
 from tests.interop.kafka import free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.interop,
@@ -105,7 +105,7 @@ def cluster(words, tiers, options):
     more += (f"--override={name}={value}" for name, value in configs.items())
     admin = Path(words[words.index("--data") + 1], "admin.properties")
     with process(*BARNABAS, *words, *more) as (child, log):
-        eventually(lambda: child.poll() is not None or "Ctrl-C" in log.read_text(), 240)
+        eventually(lambda: child.poll() is not None or "Ctrl-C" in log.read_text(), seconds=240)
         assert child.poll() is None
         shop = Shop(admin)
         eventually(lambda: shop.operate("schemas list", code=None).code == 0)

@@ -25,7 +25,7 @@ from tests.backup.support import (
     send,
     work,
 )
-from tests.connect.workers import eventually
+from tests.support.waiting import eventually
 
 LOGINS = {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",

@@ -10,8 +10,8 @@ from barnabas.cli.node.cluster_up import _prepare
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import barnabas, read
-from tests.stored.archives import until
 from tests.stored.clients import client_of
+from tests.support.waiting import eventually
 
 
 def follow(text):
@@ -64,7 +64,7 @@ def test_only_a_copy_has_to_adopt_the_store(how, tmp_path):
     with Broker(config, directory=first) as node, Producer(**client_of(node)) as producer:
         node.create_topic("t", configs={"remote.storage.enable": True, "local.retention.ms": 1})
         producer.send("t", b"old").result()
-        until(lambda: not (first / "t-0" / f"{0:020}.log").exists())
+        eventually(lambda: not (first / "t-0" / f"{0:020}.log").exists())
     (segment,) = store.rglob("*.log")
     (shutil.copytree if how == "copied" else shutil.move)(first, second)
     (tmp_path / "alias").symlink_to(store)
@@ -76,11 +76,11 @@ def test_only_a_copy_has_to_adopt_the_store(how, tmp_path):
         admin.delete_topics(["t"])
         if how == "copied":
             node.restart()
-            until(lambda: "adopt" in doctor(node))
+            eventually(lambda: "adopt" in doctor(node))
             assert segment.exists()
             follow(doctor(node))
             node.restart()
-        until(lambda: not segment.exists())
+        eventually(lambda: not segment.exists())
 
 
 def test_a_node_with_older_metadata_names_a_command_that_needs_no_file(tmp_path):
@@ -90,7 +90,7 @@ def test_a_node_with_older_metadata_names_a_command_that_needs_no_file(tmp_path)
         shutil.copytree(data / log, tmp_path / log)
         seen = (data / "barnabas.seen-metadata").read_text
         node.create_topic("later", partitions=50)
-        until(lambda: int(re.search(r"\d+", seen())[0]) > 50)
+        eventually(lambda: int(re.search(r"\d+", seen())[0]) > 50)
     shutil.rmtree(data / log)
     shutil.move(tmp_path / log, data / log)
     with pytest.raises(Exception, match="went back in time") as refusal, Broker(directory=data):
@@ -121,16 +121,16 @@ def test_objects_that_a_rollback_left_behind_are_listed_read_and_released(tmp_pa
     shutil.copytree(data, tmp_path / "copy")
     with Broker(config, directory=data) as node, Producer(**client_of(node)) as producer:
         producer.send("t", b"lost").result()
-        until(lambda: not (data / "t-0" / f"{0:020}.log").exists())
+        eventually(lambda: not (data / "t-0" / f"{0:020}.log").exists())
     (segment,) = (tmp_path / "store").rglob("*.log")
     shutil.rmtree(data)
     (tmp_path / "copy").rename(data)
     with Broker(config, directory=data) as node, Admin(**client_of(node)) as admin:
-        until(lambda: segment.name in doctor(node))
+        eventually(lambda: segment.name in doctor(node))
         adopt = ("adopt", "records", str(segment), "--topic", "t", "-b", node.bootstrap_servers)
         assert "Sent 1 record" in barnabas(*adopt).out
         admin.delete_topics(["t"])
         follow(doctor(node))
         assert segment.exists()
         node.restart()
-        until(lambda: not segment.exists())
+        eventually(lambda: not segment.exists())

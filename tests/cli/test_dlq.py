@@ -116,6 +116,7 @@ def test_what_would_be_sent_back_is_told_first(
         assert consumer.end_offsets((topic, 0)) == {(topic, 0): 6}
 
 
+@pytest.mark.depends_on_broker
 def test_letters_go_back_once(served: Served, sh: Shell, dlq: str, topic: str) -> None:
     done = sh.json("dlq", "redrive", dlq, "-f", "offset~[134]", "--rate", "1000", "--execute")
     assert done["sent"] == 3

@@ -15,7 +15,8 @@ from barnabas.cli.common.lazy import Interrupted
 from barnabas.records.batch import iter_batches, write_crc
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Cluster
-from tests.support.clusters import barnabas, eventually, quorum_of
+from tests.support.clusters import barnabas, quorum_of
+from tests.support.waiting import eventually
 
 
 def create(cluster: Cluster, name: str, *layout: list[int]) -> None:

@@ -1,7 +1,6 @@
 """What users of kcat and rpk reach for, and commands that refuse to delete too much."""
 
 import json
-import time
 
 import pytest
 
@@ -9,6 +8,7 @@ from barnabas.cli.common.exits import Exit
 from barnabas.cli.main import run as run_here
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -40,8 +40,7 @@ def test_the_last_n_counts_records_not_markers(broker, cli):
         for number in range(5):
             with producer.transaction():
                 producer.send("marked", b"%d" % number)
-    while len(cli("consume marked --read-committed").split()) < 5:
-        time.sleep(0.05)
+    eventually(lambda: len(cli("consume marked --read-committed").split()) >= 5)
     assert cli("consume marked --from -4 --until -1").split() == ["1", "2", "3"]
     assert cli("groups reset-offsets g --topic marked --to -2 --export") == "marked,0,6\n"
     cli("topics purge marked --before -2")

@@ -45,7 +45,8 @@ from tests.server.security.secured import (
     round_trip,
     token,
 )
-from tests.support.node import Node, Shell, until
+from tests.support.node import Node, Shell
+from tests.support.waiting import eventually
 
 
 @pytest.mark.slow
@@ -121,7 +122,7 @@ def test_a_cluster_is_secure_in_one_command(tmp_path):
                 "sasl.mechanism": "SCRAM-SHA-512",
                 "sasl.jaas.config": 'ScramLoginModule required username="alice" password="a";',
             }
-            until(lambda: sees_no_topic(alice))
+            eventually(lambda: sees_no_topic(alice))
         finally:
             cluster.terminate()
             cluster.communicate()
@@ -298,7 +299,7 @@ def test_nodes_log_in_to_each_other_and_forward_the_clients_principal(provider, 
             admin.create_topics([NewTopic("hers")])
             with pytest.raises(Exception, match="TOPIC_AUTHORIZATION_FAILED"):
                 admin.create_topics([NewTopic("not-hers")])
-        until(lambda: provider.fetched > 10)
+        eventually(lambda: provider.fetched > 10)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from barnabas.cli.common.exits import Exit
-from tests.support.node import Node, Shell, until
+from tests.support.node import Node, Shell
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.processes
 
@@ -107,7 +108,7 @@ def test_log_directories(sh: Shell, data: Path) -> None:
         for p in directory["partitions"]:
             (segment,) = Path(directory["path"], f"kept-{p['partition']}").glob("*.log")
             assert p["size"] > 0
-            until(lambda size=p["size"], segment=segment: segment.stat().st_size == size)
+            eventually(lambda size=p["size"], segment=segment: segment.stat().st_size == size)
     shown = sh("log", "dirs").decode()
     assert "kept" not in shown
     assert str(data) in shown

@@ -19,10 +19,9 @@ from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.interop.seen import ask
 from tests.server.hostile.target import Client
 from tests.support.node import Shell
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.processes
-
-WAIT = 30.0
 
 
 @pytest.fixture
@@ -34,7 +33,7 @@ def sh(kafka: Broker) -> Shell:
 def producer(kafka: Broker, name: str) -> Producer:
     """A transactional producer that may begin."""
     made = Producer({"bootstrap.servers": kafka.bootstrap_servers, "transactional.id": name})
-    made.init_transactions(WAIT)
+    made.init_transactions(PATIENCE_S)
     return made
 
 
@@ -42,7 +41,7 @@ def begin(made: Producer, topic: str) -> None:
     """Open a transaction with one record in it."""
     made.begin_transaction()
     made.produce(topic, b"1", partition=0)
-    assert made.flush(WAIT) == 0
+    assert made.flush(PATIENCE_S) == 0
 
 
 def test_a_transaction_from_its_begin_to_its_end(
@@ -63,7 +62,7 @@ def test_a_transaction_from_its_begin_to_its_end(
     (writer,) = sh.json("transactions", "describe-producers", kafka_topic)
     assert (writer["producer_id"], writer["transaction_start"]) == (listed["producer_id"], 0)
     assert sh.json("transactions", "find-hanging", "--topic", kafka_topic) == []
-    made.commit_transaction(WAIT)
+    made.commit_transaction(PATIENCE_S)
     told = sh("transactions", "describe", name).decode().split()
     assert told[:2] == ["transactional_id", name]
     assert sh.json("transactions", "describe", name)["state"].endswith("Commit")
@@ -79,7 +78,7 @@ def test_the_transaction_of_an_id_is_aborted_and_its_producer_fenced(
     facts = sh.json("transactions", "describe", name)
     assert (facts["state"], facts["partitions"]) == ("Empty", [])
     with pytest.raises(KafkaException, match=r"(?i)fenced"):
-        made.commit_transaction(WAIT)
+        made.commit_transaction(PATIENCE_S)
 
 
 def test_what_hangs_is_found_and_ended(kafka: Broker, kafka_topic: str, sh: Shell) -> None:
@@ -164,4 +163,4 @@ def test_an_id_is_not_aborted_at_a_place(
     made = producer(kafka, name)
     begin(made, kafka_topic)
     assert sh.fail("transactions", "abort", name, option, "0")[0] == Exit.USAGE
-    made.commit_transaction(WAIT)
+    made.commit_transaction(PATIENCE_S)

@@ -1,12 +1,11 @@
 """The client when brokers restart, leaders move and topics are created again."""
 
-import time
-
 import pytest
 
 from barnabas import ClientError, DeliveryFailed, KafkaError
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
+from tests.support.waiting import attempts
 
 
 @pytest.fixture
@@ -16,9 +15,11 @@ def broker():
 
 
 def values(consumer, count):
-    found, end = [], time.monotonic() + 60
-    while len(found) < count and time.monotonic() < end:
-        found += [event.value for event in consumer.get_many(timeout_ms=100)]
+    found = []
+    for _ in attempts(lambda: f"{count} values: {found}", pause=0):
+        if len(found) >= count:
+            break
+        found.extend(event.value for event in consumer.get_many(timeout_ms=100))
     return found
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Cluster
+from tests.support.waiting import attempts
 
 pytestmark = pytest.mark.slow
 
@@ -55,7 +56,8 @@ def test_every_record_is_read_once_and_in_order(protocol, clean):
                     rolling = operator.submit(roll, cluster, clean)
             rolling.result()
             plain.flush()
-            end = time.monotonic() + 60
-            while min(map(len, read)) < sent and time.monotonic() < end:
+            for _ in attempts(lambda: f"{sent} records: {[len(each) for each in read]}", pause=0):
+                if min(map(len, read)) >= sent:
+                    break
                 poll()
     assert read == [list(range(sent))] * 3

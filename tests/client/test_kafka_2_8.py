@@ -1,7 +1,6 @@
 """The client against Apache Kafka 2.8 with ZooKeeper, the oldest broker that it supports."""
 
 import subprocess
-import time
 
 import pytest
 
@@ -19,6 +18,7 @@ from barnabas.sync import Admin, Consumer, Producer
 from tests.interop.fixtures import absent
 from tests.interop.kafka import HOST, Node, free_port, lists_no_broker
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import attempts
 
 pytestmark = pytest.mark.interop
 
@@ -76,9 +76,11 @@ def old(tmp_path_factory):
 
 
 def values(consumer, count):
-    found, end = [], time.monotonic() + 60
-    while len(found) < count and time.monotonic() < end:
-        found += [event.value for event in consumer.get_many()]
+    found = []
+    for _ in attempts(lambda: f"{count} values: {found}", pause=0):
+        if len(found) >= count:
+            break
+        found.extend(event.value for event in consumer.get_many())
     return found
 
 

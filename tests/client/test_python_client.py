@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from random import Random
 
 import pytest
@@ -16,8 +15,9 @@ from barnabas.client.producer.blocking_engine import BlockingDelivery
 from barnabas.client.producer.partitioner import HASHES
 from barnabas.records.compression import LZ4_LONG_BLOCK
 from tests.client.producer.falling_limit import SETTINGS, produce_while_the_limit_falls
-from tests.interop.fixtures import WAIT_SECONDS, new_topic
+from tests.interop.fixtures import new_topic
 from tests.interop.kafka import Node, java_tool
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
@@ -34,8 +34,9 @@ def read(broker: Node, topic: str, count: int, partitions: int = PARTITIONS) -> 
     )
     consumer.assign([TopicPartition(topic, at, OFFSET_BEGINNING) for at in range(partitions)])
     found: Seen = []
-    deadline = time.monotonic() + WAIT_SECONDS
-    while len(found) < count and time.monotonic() < deadline:
+    for _ in attempts(f"{count} records of {topic}", pause=0):
+        if len(found) >= count:
+            break
         for message in consumer.consume(1000, 0.05):
             assert message.error() is None, message.error()
             found.append(
@@ -118,7 +119,7 @@ def test_keys_go_where_librdkafka_puts_them(broker: Node, name: str, seed: int) 
     other = Librdkafka({"bootstrap.servers": broker.address, "partitioner": name})
     for key in keys:
         other.produce(theirs, b"", key=key)
-    assert other.flush(WAIT_SECONDS) == 0
+    assert other.flush(PATIENCE_S) == 0
     with sync.Producer(bootstrap_servers=broker.address, partitioner=name) as producer:
         for key in keys:
             producer.send(ours, b"", key=key)
@@ -169,7 +170,7 @@ def test_nothing_is_lost_or_doubled_when_the_node_is_killed(broker: Node) -> Non
         killer = threading.Thread(target=kill)
         for number in range(total):
             if number == total // 4:
-                deliveries[100].result(WAIT_SECONDS)
+                deliveries[100].result(PATIENCE_S)
                 killer.start()
             deliveries.append(producer.send(topic, b"%d" % number, partition=number % 2))
         killer.join()

@@ -5,23 +5,23 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import time
 from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
 
 from barnabas import Producer, sync
 from barnabas.wire.errors import ErrorCode, KafkaError
-from tests.interop.fixtures import KEEP_OLD, WAIT_SECONDS
+from tests.interop.fixtures import KEEP_OLD, new_topic
 from tests.interop.kafka import BarnabasProcess, KafkaProcess, Node, java_tool
-from tests.support.node import until
+from tests.support.sets import in_soak
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
 _numbers = itertools.count()
-TARGETS = ("barnabas", "kafka-2", "kafka-1")
+TARGETS = ("barnabas", "kafka-1", *in_soak("kafka-2"))
+"""test_transactions.py runs on Kafka with transaction.version 2."""
 
 
 @pytest.fixture(scope="module", params=TARGETS)
@@ -47,14 +47,6 @@ def broker(
         yield running
 
 
-def new_topic(broker: Node, partitions: int = 2) -> str:
-    name = f"transactions-{next(_numbers)}"
-    admin = AdminClient({"bootstrap.servers": broker.address})
-    admin.create_topics([NewTopic(name, partitions, 1)])[name].result(WAIT_SECONDS)
-    until(lambda: name in admin.list_topics(timeout=WAIT_SECONDS).topics)
-    return name
-
-
 def committed(broker: Node, topic: str, count: int, partitions: int = 2) -> list[bytes]:
     """What librdkafka reads in read_committed."""
     consumer = Consumer(
@@ -66,8 +58,9 @@ def committed(broker: Node, topic: str, count: int, partitions: int = 2) -> list
     )
     consumer.assign([TopicPartition(topic, at, OFFSET_BEGINNING) for at in range(partitions)])
     found: list[bytes] = []
-    deadline = time.monotonic() + WAIT_SECONDS
-    while len(found) < count and time.monotonic() < deadline:
+    for _ in attempts(f"{count} records of {topic}", pause=0):
+        if len(found) >= count:
+            break
         found += [message.value() for message in consumer.consume(1000, 0.05)]
     found += [message.value() for message in consumer.consume(1, 0.5)]
     consumer.close()
@@ -81,7 +74,7 @@ async def fails(producer: Producer, topic: str) -> None:
 
 
 def test_what_is_committed_is_seen_and_what_is_aborted_is_not(broker: Node) -> None:
-    topic = new_topic(broker)
+    topic = new_topic(broker, 2)
 
     async def main() -> None:
         settings = {"bootstrap.servers": broker.address, "transactional.id": topic}
@@ -121,7 +114,7 @@ def test_what_is_committed_is_seen_and_what_is_aborted_is_not(broker: Node) -> N
 
 
 def test_offsets_are_committed_with_the_transaction(broker: Node) -> None:
-    topic, source, group = new_topic(broker), new_topic(broker), f"group-{next(_numbers)}"
+    topic, source, group = new_topic(broker, 2), new_topic(broker, 2), f"group-{next(_numbers)}"
     settings = {"bootstrap.servers": broker.address, "transactional.id": group}
     with sync.Producer(settings) as producer:
         producer.init_transactions()
@@ -142,12 +135,12 @@ def test_offsets_are_committed_with_the_transaction(broker: Node) -> None:
 
 
 def test_an_older_producer_is_fenced(broker: Node) -> None:
-    topic = new_topic(broker)
+    topic = new_topic(broker, 2)
     settings = {"bootstrap.servers": broker.address, "transactional.id": topic}
     with sync.Producer(settings) as old, sync.Producer(settings) as new:
         old.init_transactions()
         old.begin_transaction()
-        old.send(topic, b"lost").result(WAIT_SECONDS)
+        old.send(topic, b"lost").result(PATIENCE_S)
         new.init_transactions()
         with new.transaction():
             new.send(topic, b"kept")

@@ -96,6 +96,7 @@ def test_records_whose_keys_wait_to_be_hashed_commit_or_abort_with_their_transac
     assert committed(broker, "piled") == in_first != []
 
 
+@pytest.mark.depends_on_broker
 def test_many_transactions_in_a_row(broker: Served) -> None:
     broker.create_topic("row")
     with sync.Producer(settings(broker, "row")) as producer:
@@ -125,6 +126,7 @@ def test_transactions_go_on_over_a_restart(broker: Served) -> None:
     assert committed(broker, "restart") == [b"before", b"after", b"next"]
 
 
+@pytest.mark.depends_on_broker
 def test_a_record_that_fails_fails_the_commit_until_the_abort(broker: Served) -> None:
     broker.create_topic("fails", configs={"max.message.bytes": "1000"})
     with sync.Producer(settings(broker, "fails")) as producer:
@@ -184,6 +186,7 @@ def test_transactions_need_their_setting(broker: Served) -> None:
         sync.Producer({**settings(broker, "x"), "acks": 1})
 
 
+@pytest.mark.depends_on_broker
 def test_closing_aborts(broker: Served) -> None:
     broker.create_topic("closing")
     with sync.Producer(settings(broker, "closing")) as producer:

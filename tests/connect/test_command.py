@@ -18,8 +18,10 @@ from barnabas.connect import ConfigError
 from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from tests.connect.commands import barnabas
-from tests.connect.workers import TOLERANT, collected, create_topic, eventually, produce, unique
+from tests.connect.workers import TOLERANT, collected, produce, unique
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 PAGE = (REPOSITORY / "docs" / "connect.md").read_text()
 
@@ -237,8 +239,8 @@ def test_dlq_finds_connects_dead_letters_and_tells_their_times_apart(standalone,
         return lines["written"], lines["failed"]
 
     name, rejects, javas = unique("old"), unique("rejects"), unique("javas")
-    create_topic(address, name, retention_ms="-1")
-    create_topic(address, javas, retention_ms="-1")
+    create_topic(address, name, configs={"retention.ms": "-1"})
+    create_topic(address, javas, configs={"retention.ms": "-1"})
     with Producer(bootstrap_servers=address) as producer:
         producer.send(name, b"odd", timestamp_ms=10**12)
         headers = [("__connect.errors.exception.class.name", b"DataException")]

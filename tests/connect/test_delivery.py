@@ -13,13 +13,13 @@ from tests.connect.workers import (
     TOLERANT,
     Counter,
     collected,
-    create_topic,
-    eventually,
     produce,
     read_topic,
     unique,
 )
 from tests.support.served import also_on_kafka
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 pytestmark = also_on_kafka("address")
 
@@ -83,7 +83,7 @@ def test_without_tolerance_a_bad_record_fails_the_task_and_names_its_place(stand
 
 def test_no_commit_passes_a_dead_letter_that_was_not_written(standalone, address):
     name = unique("lost")
-    create_topic(address, f"{name}.d", max_message_bytes="100")
+    create_topic(address, f"{name}.d", configs={"max.message.bytes": "100"})
     produce(address, name, [b"odd", b"fine"])
     with standalone() as worker:
         config = {"connector.class": "Collector", "topics": name}
@@ -129,7 +129,7 @@ def test_a_source_has_dead_letters_too_and_is_told_what_is_stored(standalone, ad
 
 def test_an_offset_is_not_stored_past_a_record_that_the_broker_refused(standalone, address):
     name = unique("refused")
-    create_topic(address, name, max_message_bytes="10")
+    create_topic(address, name, configs={"max.message.bytes": "10"})
     with standalone() as worker:
         worker.create(name, {"connector.class": "Counter", "topic": name})
         (task,) = worker.wait_for(name, "FAILED")

@@ -16,16 +16,10 @@ from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode
 from tests.backup.support import SMALL
-from tests.connect.workers import (
-    Counter,
-    LocalWorker,
-    create_topic,
-    eventually,
-    produce,
-    read_topic,
-    unique,
-)
+from tests.connect.workers import Counter, LocalWorker, produce, read_topic, unique
 from tests.support.skew import MINUTE_MS, skew_clients
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 ACLS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -16,15 +16,10 @@ from barnabas.connect import ConnectError
 from barnabas.connect.runtime.assignor import Assignor
 from barnabas.connect.runtime.config_store import ConfigState, Work
 from barnabas.wire.errors import ErrorCode, KafkaError
-from tests.connect.workers import (
-    LocalWorker,
-    create_topic,
-    distributed,
-    eventually,
-    read_topic,
-    unique,
-)
+from tests.connect.workers import LocalWorker, distributed, read_topic, unique
 from tests.support.served import also_on_kafka
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 
 def owners(worker, name):

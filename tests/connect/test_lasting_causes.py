@@ -8,8 +8,9 @@ from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.sync import Producer
 from barnabas.testing import Broker
-from tests.connect.workers import LocalWorker, eventually
+from tests.connect.workers import LocalWorker
 from tests.server.security import secured
+from tests.support.waiting import eventually
 
 QUICK = {"group.initial.rebalance.delay.ms": 0}
 

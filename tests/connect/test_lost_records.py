@@ -10,7 +10,9 @@ from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from barnabas.wire.lineage import LINEAGE_TOPIC, Departure, Point
 from barnabas.wire.uuids import to_text
-from tests.connect.workers import LocalWorker, create_topic, eventually, produce, read_topic, unique
+from tests.connect.workers import LocalWorker, produce, read_topic, unique
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 
 def restore(address, topic, count, *, recorded=True):

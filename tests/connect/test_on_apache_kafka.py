@@ -5,13 +5,15 @@ import json
 import pytest
 
 from barnabas.cli.main import run
-from tests.connect.workers import eventually, read_topic
+from tests.connect.workers import read_topic
 from tests.interop.connect.processes import WorkerProcess
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
 
 @pytest.mark.parametrize("address", ["kafka"], indirect=True)
+@pytest.mark.depends_on_broker
 def test_exactly_once_dead_letters_and_a_restart(address, tmp_path, capsys):
     source, sink = tmp_path / "in.txt", tmp_path / "out.txt"
     reading = {"connector.class": "FileStreamSource", "file": str(source), "topic": "lines"}

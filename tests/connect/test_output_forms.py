@@ -7,14 +7,9 @@ import pytest
 from barnabas.connect.runtime import config_store
 from barnabas.sync import Admin
 from tests.connect.connectors.sql_checks import sql
-from tests.connect.workers import (
-    LocalWorker,
-    create_topic,
-    distributed,
-    eventually,
-    produce,
-    unique,
-)
+from tests.connect.workers import LocalWorker, distributed, produce, unique
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 OFFSET = (
     json.dumps(["c", {"protocol": "1", "table": "t"}], separators=(",", ":")),
@@ -81,7 +76,7 @@ def test_a_config_topic_says_who_ran_the_tasks(address, source, stopped, task, f
         *config_store.task_records("c", [stored]),
     ]
     keys, values = zip(*entries, *config_store.task_records("c", []) * stopped, strict=True)
-    create_topic(address, f"{group}-config", cleanup_policy="compact")
+    create_topic(address, f"{group}-config", configs={"cleanup.policy": "compact"})
     produce(address, f"{group}-config", list(values), keys=list(keys))
     assert form_in(LocalWorker(address, distributed(group))) == form
 

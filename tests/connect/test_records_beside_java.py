@@ -12,9 +12,13 @@ from barnabas.connect.config import parsed
 from barnabas.connect.plugins import Plugins
 from tests.interop.fixtures import absent
 from tests.interop.kafka import java_command
+from tests.interop.recording import Recording
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.interop
+ORACLE = Path(__file__).with_name("Oracle.java")
+RECORDING = Recording("connect-plugins", ORACLE, REPOSITORY / "tests/interop/connect/pom.xml")
+live = RECORDING.fixture()
 
 KAFKA = "org.apache.kafka.connect"
 DEBEZIUM = REPOSITORY / ".cache" / "connect" / "libs"
@@ -325,21 +329,25 @@ def _null_loses_its_schema(given, envelope):
     return envelope.get("payload", 0) is None and (unwraps or "Json" not in given["in"]["class"])
 
 
-def test_every_plugin_gives_what_javas_gives(java):
+def ask_oracle(java, question):
     if not DEBEZIUM.exists():
         absent("Debezium's jars")
+    command = java_command(str(ORACLE), log_level="off")
+    command[command.index("-cp") + 1] = f"{java}/libs/*:{DEBEZIUM}/*"
+    command = [part for part in command if "SharedArchive" not in part]
+    done = subprocess.run(command, input=question, capture_output=True, timeout=240)
+    assert done.returncode == 0, done.stderr.decode()
+    return done.stdout
+
+
+def test_every_plugin_gives_what_javas_gives(java):
     cases = [*converter_cases(), *transform_cases(), *router_cases()]
     used = {each[part]["class"] for each in cases for part in ("in", "plugin") if each[part]}
     theirs = {p.name for p in PLUGINS.all if p.kind not in ("source", "sink")}
     assert [name for name in theirs - used if KAFKA in name] == [plugin("SimpleHeader")["class"]]
-    command = java_command(str(Path(__file__).with_name("Oracle.java")), log_level="off")
-    command[command.index("-cp") + 1] = f"{java}/libs/*:{DEBEZIUM}/*"
-    command = [part for part in command if "SharedArchive" not in part]
-    done = subprocess.run(
-        command, input=json.dumps(cases).encode(), capture_output=True, timeout=240
-    )
-    assert done.returncode == 0, done.stderr.decode()
-    differences, results = [], json.loads(done.stdout)
+    question = json.dumps(cases).encode()
+    differences = []
+    results = json.loads(RECORDING.answer(question, lambda: ask_oracle(java, question)))
     for given, expected in zip(cases, results, strict=True):
         try:
             got = ours(given)

@@ -12,15 +12,9 @@ from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.testing import Broker
-from tests.connect.workers import (
-    LocalWorker,
-    collected,
-    distributed,
-    eventually,
-    read_topic,
-    unique,
-)
+from tests.connect.workers import LocalWorker, collected, distributed, read_topic, unique
 from tests.server.security import secured
+from tests.support.waiting import eventually
 
 SOURCE = {"name": "n", "connector.class": "FileStreamSource", "topic": "t"}
 FILE_PROVIDER = {

@@ -3,7 +3,8 @@
 import pytest
 
 from barnabas.connect import Batch, Record, Source
-from tests.connect.workers import LocalWorker, distributed, eventually, read_topic, unique
+from tests.connect.workers import LocalWorker, distributed, read_topic, unique
+from tests.support.waiting import eventually
 
 PLACE = {"place": "a"}
 

@@ -9,7 +9,8 @@ import pytest
 
 from barnabas.connect.runtime.standby import Claims, divide
 from barnabas.testing import Broker
-from tests.connect.workers import PATIENCE_SECONDS, eventually, produce, read_topic
+from tests.connect.workers import produce, read_topic
+from tests.support.waiting import PATIENCE_S, eventually
 
 QUICK = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1}
 FILE = """
@@ -63,6 +64,6 @@ def test_a_second_process_stands_by_and_takes_over(tmp_path):
         copy("u", 0, 5)
         copy("t", 0, 5)
         first.terminate()
-        assert first.wait(PATIENCE_SECONDS) == 0
+        assert first.wait(PATIENCE_S) == 0
         copy("t", 5, 10)
         assert "stands by" in (tmp_path / "second").read_text()

@@ -6,11 +6,12 @@ import subprocess
 
 import pytest
 
-from tests.connect.workers import eventually, read_topic
+from tests.connect.workers import read_topic
 from tests.interop.connect.processes import WorkerProcess
 from tests.interop.fixtures import absent
 from tests.interop.members import QUICK_GROUPS
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 import uuid
 from contextlib import AsyncExitStack
 
-from barnabas.admin import NewTopic
 from barnabas.connect import (
     Batch,
     ConnectError,
@@ -21,22 +19,12 @@ from barnabas.connect.rest import client
 from barnabas.connect.runtime.launch import running
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.host.background import LoopThread
-from barnabas.sync import Admin, Consumer, Producer
-
-PATIENCE_SECONDS = 90
+from barnabas.sync import Consumer, Producer
+from tests.support.waiting import PATIENCE_S, eventually
 
 
 def unique(stem):
     return f"{stem}-{uuid.uuid4().hex[:8]}"
-
-
-def eventually(look, seconds=PATIENCE_SECONDS):
-    """The first true result of `look`."""
-    deadline = time.monotonic() + seconds
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"still {found!r} after {seconds} s"
-        time.sleep(0.03)
-    return found
 
 
 def read_topic(address, topic, count, **settings):
@@ -114,7 +102,7 @@ class LocalWorker(RestApi):
         self._thread = LoopThread("test-worker")
         try:
             started = self._stack.enter_async_context(running(self.config, self._plugins))
-            self.worker = self._thread.call(started, PATIENCE_SECONDS)
+            self.worker = self._thread.call(started, PATIENCE_S)
         except BaseException:
             self._thread.stop()
             raise
@@ -123,7 +111,7 @@ class LocalWorker(RestApi):
 
     def __exit__(self, *_):
         if self._thread.alive:
-            self._thread.call(self._stack.aclose(), PATIENCE_SECONDS)
+            self._thread.call(self._stack.aclose(), PATIENCE_S)
             self._thread.call(asyncio.sleep(0))
             self._thread.stop()
 
@@ -184,9 +172,3 @@ TOLERANT = {"errors.tolerance": "all"}
 def produce(address, topic, values, **options):
     with Producer(bootstrap_servers=address) as producer:
         producer.send_many(topic, values, **options).result()
-
-
-def create_topic(address, name, partitions=1, **configs):
-    with Admin(bootstrap_servers=address) as admin:
-        settings = {key.replace("_", "."): value for key, value in configs.items()}
-        admin.create_topics([NewTopic(name, partitions, 1, settings)])

@@ -9,8 +9,8 @@ from selenium import webdriver
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.support.select import Select
 
-from tests.console.running import eventually
 from tests.interop.fixtures import absent
+from tests.support.waiting import eventually
 
 FLAGS = (
     "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking "
@@ -97,7 +97,7 @@ class Page:
 
     def closed(self):
         with suppress(AssertionError):
-            eventually(lambda: not self.all("dialog"), 30)
+            eventually(lambda: not self.all("dialog"), seconds=30)
         assert self.text("dialog") == ""
 
     def clipboard(self):

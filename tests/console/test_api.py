@@ -13,17 +13,18 @@ from msgspec import msgpack
 
 import barnabas.console
 from barnabas import load_properties
-from barnabas.admin import NewTopic
 from barnabas.host.credentials.certificates import issue, make_authority
 from barnabas.streams import KafkaStreams, StreamsBuilder
-from barnabas.sync import Admin, Consumer, Producer
+from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
-from tests.console.running import OPENER, PROGRAM, Console, console, eventually
+from tests.console.running import OPENER, PROGRAM, Console, console
 from tests.interop.fixtures import KEEP_OLD, home_of_kafka
 from tests.interop.kafka import KafkaProcess
 from tests.interop.security.secured import login, make_stores, secure
 from tests.support.ports import free_port
 from tests.support.served import also_on_kafka
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.processes
 
@@ -43,9 +44,7 @@ class Kafka(KafkaProcess):
         return self.address
 
     def create_topic(self, name, partitions):
-        with Admin(bootstrap_servers=self.address) as admin:
-            admin.create_topics([NewTopic(name, partitions)])
-            eventually(lambda: name in admin.list_topics())
+        create_topic(self.address, name, partitions)
 
 
 @pytest.fixture(scope="module")
@@ -143,6 +142,7 @@ def test_a_partition_without_a_commit_counts_as_lag(api, broker):
 
 
 @also_on_kafka("broker")
+@pytest.mark.depends_on_broker
 def test_a_topic_is_created_configured_written_tailed_and_deleted(api):
     api("create_topic", name="life", partitions=1, configs={"retention.ms": "99000"})
     api("configure_topic", name="life", configs={"retention.ms": None, "retention.bytes": "5"})
@@ -158,6 +158,7 @@ def test_a_topic_is_created_configured_written_tailed_and_deleted(api):
 
 
 @also_on_kafka("broker")
+@pytest.mark.depends_on_broker
 def test_offsets_are_previewed_then_reset(api, broker):
     rows = api("preview_reset", name="g", topic="numbers", to="-10")
     assert [row["end"] - row["new"] for row in rows] == [10, 10, 10]
@@ -184,6 +185,7 @@ def test_dead_letters_are_sent_back_once(api, broker):
 
 
 @also_on_kafka("broker")
+@pytest.mark.depends_on_broker
 def test_sql_is_confined(api, tmp_path):
     found = api("sql", sql="select sum(n), 9007199254740993, 'nan'::double from numbers")
     assert found["rows"] == [[44850, "9007199254740993", "nan"]]
@@ -347,6 +349,7 @@ def test_offsets_of_a_deleted_topic_do_not_apply_to_its_successor(api, broker):
 
 @pytest.mark.interop
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
+@pytest.mark.depends_on_broker
 def test_the_cluster_page_has_the_broker_the_quorum_and_sizes(api):
     cluster = eventually(lambda: (now := api("cluster"))["quorum"] and now["size"] and now)
     assert [(each["id"], each["up"]) for each in cluster["brokers"]] == [(1, True)]
@@ -356,6 +359,7 @@ def test_the_cluster_page_has_the_broker_the_quorum_and_sizes(api):
 
 @pytest.mark.interop
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
+@pytest.mark.depends_on_broker
 def test_a_reset_config_falls_back_to_the_brokers_value(api):
     api("create_topic", name="kept", partitions=1, configs={"cleanup.policy": "compact"})
     eventually(lambda: api.request("topic_configs", {"name": "kept"})[0] == 200)
@@ -371,6 +375,7 @@ def test_a_reset_config_falls_back_to_the_brokers_value(api):
 
 @pytest.mark.interop
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
+@pytest.mark.depends_on_broker
 def test_a_refused_login_is_said(broker, stores):
     with console_with(login(broker, stores, "PLAIN", user="nobody")) as refused:
         assert "Invalid username or password" in eventually(lambda: refused("status")["error"])

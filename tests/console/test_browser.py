@@ -19,8 +19,9 @@ from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker, Cluster
 from tests.console.browser import Page
-from tests.console.running import OPENER, PROGRAM, console, eventually
+from tests.console.running import OPENER, PROGRAM, console
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -9,8 +9,9 @@ from barnabas.registry.server import RegistryThread
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.console.browser import Page
-from tests.console.running import console, eventually
+from tests.console.running import console
 from tests.support.served import FAST
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 LONG_NAME = "shop.europe.warehouse.inventory.stock_adjustments.reconciled.v2"

@@ -1,4 +1,4 @@
-"""`make demo` works: all flights, through three nodes whose leader is killed half-way."""
+"""`make demo` works: flights go through three nodes whose leader is killed half-way."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from tests.interop.kafka import run
 from tests.support.paths import REPOSITORY
+from tests.support.sets import in_soak
 
 pytestmark = pytest.mark.interop
 
@@ -16,8 +17,10 @@ DEMO_SECONDS = 1_500
 
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(DEMO_SECONDS + 60)
-def test_the_demo_comes_to_its_end() -> None:
-    told = run(
-        [sys.executable, "-m", "examples.flights"], timeout=DEMO_SECONDS, directory=REPOSITORY
-    )
+@pytest.mark.parametrize(
+    "options", [["--limit", "20000"], *in_soak([])], ids=["some flights", "all flights"]
+)
+def test_the_demo_comes_to_its_end(options: list[str]) -> None:
+    command = [sys.executable, "-m", "examples.flights", *options]
+    told = run(command, timeout=DEMO_SECONDS, directory=REPOSITORY)
     assert "The demo is complete" in told.stdout

@@ -23,8 +23,7 @@ from barnabas.host.subprocesses.processes import (
     ProcessPool,
 )
 from barnabas.ports import WorkerLost
-
-PATIENCE_S = 60
+from tests.support.waiting import PATIENCE_S
 
 
 class Stubborn(Exception):

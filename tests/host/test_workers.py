@@ -21,10 +21,9 @@ from barnabas.host.files.disk import HostDisk
 from barnabas.host.subprocesses import worker_main
 from barnabas.ports import Bench, WorkerLost
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.processes
-
-LIMIT_S = 30.0
 
 
 @pytest.fixture(autouse=True)
@@ -65,7 +64,7 @@ def with_executor(act: Callable[[HostExecutor], Any]) -> Any:
     async def main(_: asyncio.Event) -> Any:
         executor = HostExecutor(asyncio.get_running_loop(), 2)
         try:
-            return await asyncio.wait_for(act(executor), LIMIT_S)
+            return await asyncio.wait_for(act(executor), PATIENCE_S)
         finally:
             executor.close()
 
@@ -230,12 +229,9 @@ def test_a_worker_dies_with_the_process_that_started_it() -> None:
     assert parent.stdout is not None
     pid = int(parent.stdout.readline())
     parent.kill()
-    parent.wait(LIMIT_S)
+    parent.wait(PATIENCE_S)
     parent.stdout.close()
-    deadline = time.monotonic() + LIMIT_S
-    while _alive(pid):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    eventually(lambda: not _alive(pid))
 
 
 def _alive(pid: int) -> bool:

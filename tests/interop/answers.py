@@ -9,11 +9,8 @@ from types import TracebackType
 from typing import Any
 
 from barnabas.wire.message import Message
-from barnabas.wire.messages.metadata_request import MetadataRequest
-from barnabas.wire.messages.metadata_response import MetadataResponse
 from tests.interop.kafka import HOST, BarnabasProcess, KafkaProcess, Node
 from tests.server.hostile.target import Client
-from tests.support.node import until
 
 Plain = Any
 Normal = Callable[[str, Plain], Plain]
@@ -66,16 +63,6 @@ class Side:
         if port not in self._clients:
             self._clients[port] = Client((HOST, port))
         return self._clients[port].ask(message, version, client=client.encode())
-
-    def wait_for_topics(self, *names: str) -> None:
-        """Kafka's broker learns of a new topic after its controller has responded."""
-
-        def known() -> bool:
-            response = self.ask(MetadataRequest(topics=None), 12)
-            assert isinstance(response, MetadataResponse)
-            return set(names) <= {topic.name for topic in response.topics}
-
-        until(known)
 
     def close(self) -> None:
         """Close all connections."""

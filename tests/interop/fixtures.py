@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import pytest
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
 from tests.interop.kafka import (
     JAVA_CLASSES,
@@ -20,9 +20,8 @@ from tests.interop.kafka import (
     kafka_home,
     target_class,
 )
-from tests.support.node import until
+from tests.support.topics import create_topic
 
-WAIT_SECONDS = 30.0
 KEEP_OLD = {"log.initial.task.delay.ms": "3600000"}
 """Tests produce records with timestamps that are years old: retention must not come in between."""
 
@@ -120,9 +119,7 @@ _numbers = itertools.count()
 def new_topic(broker: Node, partitions: int) -> str:
     """A topic with a name of its own."""
     name = f"python-client-{next(_numbers)}"
-    admin = AdminClient({"bootstrap.servers": broker.address})
-    admin.create_topics([NewTopic(name, partitions, 1)])[name].result(WAIT_SECONDS)
-    until(lambda: name in admin.list_topics(timeout=WAIT_SECONDS).topics)
+    create_topic(broker.address, name, partitions)
     return name
 
 
@@ -133,15 +130,14 @@ def admin(node: Node) -> AdminClient:
 
 
 @pytest.fixture(scope="module")
-def make_topic(admin: AdminClient) -> MakeTopic:
+def make_topic(node: Node) -> MakeTopic:
     """Create a topic with a name of its own: `make_topic(partitions, **configs)` returns the name."""
     numbers = itertools.count()
 
     def make(partitions: int = 1, **configs: str) -> str:
         name = f"topic-{next(numbers)}"
         settings = {key.replace("_", "."): value for key, value in configs.items()}
-        new = NewTopic(name, partitions, 1, config=settings)
-        admin.create_topics([new])[name].result(WAIT_SECONDS)
+        create_topic(node.address, name, partitions, configs=settings)
         return name
 
     return make

@@ -27,6 +27,7 @@ from typing import Any
 from tests.interop.tool_host import ToolHost
 from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
+from tests.support.waiting import attempts
 
 KAFKA_HOME = Path(os.environ.get("KAFKA_HOME") or REPOSITORY / ".cache" / "kafka-4.4.0")
 PREVIOUS_LIBS = REPOSITORY / ".cache" / "kafka-4.3.1" / "libs"
@@ -240,23 +241,26 @@ class Node(ABC):
         """Start the process; wait for its first response and its banner. Raises `ToolError`."""
         earlier = len(self.log_text())
         self.launch()
-        deadline = time.monotonic() + START_SECONDS
-        while not answers(self.port):
+        try:
+            self._wait_for_start(earlier)
+        except AssertionError as late:
+            self.kill()
+            raise ToolError(f"{self.name} does not start: {late}\n{self.log_tail()}") from None
+
+    def _wait_for_start(self, earlier: int) -> None:
+        # The pauses are short because benchmarks read `answered_at`.
+        for _ in attempts("its first response", pause=0.005):
+            if answers(self.port):
+                break
             if self.process is not None and self.process.poll() is not None:
                 raise ToolError(f"{self.name} ended while starting:\n{self.log_tail()}")
-            if time.monotonic() > deadline:
-                self.kill()
-                raise ToolError(f"{self.name} does not answer:\n{self.log_tail()}")
-            time.sleep(0.005)
         self.answered_at = time.monotonic()
         # The port answers before the start is complete. Some tests have the node die in between.
-        while self.banner not in self.log_text()[earlier:] or not self.is_ready():
+        for _ in attempts("the end of its start"):
+            if self.banner in self.log_text()[earlier:] and self.is_ready():
+                return
             if self.process is None or self.process.poll() is not None:
                 return
-            if time.monotonic() > deadline:
-                self.kill()
-                raise ToolError(f"{self.name} does not finish its start:\n{self.log_tail()}")
-            time.sleep(0.005)
 
     def is_ready(self) -> bool:
         """Whether a node that answers can be used. `start` waits for it."""

@@ -1,24 +1,15 @@
-"""Apache Kafka's opinion on configs: of its classes, and of a running node by its Admin client."""
+"""Apache Kafka's opinion on the configs of a running node, through its Admin client."""
 
 from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Iterable
 from types import TracebackType
 from typing import IO, Any, cast
 
-from tests.interop.kafka import java_command, java_tool
+from tests.interop.kafka import java_command
 
 Json = dict[str, Any]
-
-
-def ask_jars(questions: Iterable[Json]) -> list[Json]:
-    """The answers of Kafka's classes to `questions` (tools/java/ConfigDump.java)."""
-    text = "".join(json.dumps(question) + "\n" for question in questions)
-    return [
-        json.loads(line) for line in java_tool("ConfigDump", "ask", stdin=text).stdout.splitlines()
-    ]
 
 
 class ConfigAdmin:

@@ -21,7 +21,7 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
 from barnabas.testing.checkers import Event, check_events, from_json, to_json
 from barnabas.testing.checkers.events import (
@@ -36,14 +36,18 @@ from barnabas.testing.checkers.events import (
     Revoked,
 )
 from tests.interop.clients.member import now
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node
 from tests.interop.programs import CACHE, Program
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S, attempts
 
 HISTORIES = CACHE / "histories"
 PARTITIONS = 12
 SESSION_MS = 4_000
+"""For members that a test kills or halts. Under KIP-848 the node gives it to all members."""
+LASTING_SESSION_MS = 30_000
+"""For classic members that must not expire, however busy the machine is."""
 HEARTBEAT_MS = 400
 AT_LEAST = 1_000
 BURST = 40
@@ -109,7 +113,7 @@ class Member:
     def leave(self) -> None:
         """Let it go, and wait until it has ended."""
         self.go()
-        self.process.wait(WAIT_SECONDS)
+        self.process.wait(PATIENCE_S)
         self._reader.join()
         assert self.process.returncode == 0, self.said()
 
@@ -150,13 +154,11 @@ class Member:
 class Group:
     """A topic of twelve partitions under load, a group that reads it, and their history."""
 
-    def __init__(self, node: Node, name: str, patience: float = 2 * WAIT_SECONDS) -> None:
-        """`patience`: seconds to wait for what members are to do; that includes the start of JVMs."""
+    def __init__(self, node: Node, name: str) -> None:
         self.node, self.name, self.topic = node, name, f"load-{name}"
-        self._patience = patience
         self.events: list[Event] = []
         self.members: list[Member] = []
-        self._changed = threading.Condition()
+        self._lock = threading.Lock()
         self._numbers = itertools.count(1)
         self._owned: dict[str, set[Place]] = {}
         self._busy: set[str] = set()
@@ -171,8 +173,7 @@ class Group:
         ]
 
     def __enter__(self) -> Group:
-        admin = AdminClient({"bootstrap.servers": self.node.address})
-        admin.create_topics([NewTopic(self.topic, PARTITIONS, 1)])[self.topic].result(WAIT_SECONDS)
+        create_topic(self.node.address, self.topic, PARTITIONS)
         for thread in self._threads:
             thread.start()
         return self
@@ -194,7 +195,7 @@ class Group:
 
     def note(self, event: Event) -> None:
         """Take an event of any thread into the history."""
-        with self._changed:
+        with self._lock:
             self.events.append(event)
             match event:
                 case Assigned():
@@ -209,7 +210,6 @@ class Group:
                 case Consumed():
                     self._busy.add(event.client)
                     self._consumed.update(value for _, value in event.records)
-            self._changed.notify_all()
 
     def join(
         self,
@@ -268,12 +268,10 @@ class Group:
         """
         names = {member.name for member in members}
         admin = AdminClient({"bootstrap.servers": self.node.address})
-        deadline = time.monotonic() + WAIT_SECONDS
-        while True:
-            about = admin.describe_consumer_groups([self.name])[self.name].result(WAIT_SECONDS)
+        for _ in attempts("a stable group"):
+            about = admin.describe_consumer_groups([self.name])[self.name].result(PATIENCE_S)
             if about.state == ConsumerGroupState.STABLE:
                 break
-            assert time.monotonic() < deadline, about.state
 
         def agreed() -> bool:
             told = {self._generations[name] for name in names}
@@ -320,14 +318,12 @@ class Group:
         )
 
     def _await(self, holds: Callable[[], bool], what: Callable[[], str]) -> None:
-        with self._changed:
-            deadline = time.monotonic() + self._patience
-            while not holds():
-                left = deadline - time.monotonic()
-                ended = [m.said() for m in self.members if (m.process.poll() or 0) > 0]
-                assert left > 0, what()
-                assert not ended, ended
-                self._changed.wait(min(left, 1.0))
+        for _ in attempts(what):
+            with self._lock:
+                if holds():
+                    return
+            ended = [m.said() for m in self.members if (m.process.poll() or 0) > 0]
+            assert not ended, ended
 
     def _load(self) -> None:
         """An idempotent producer, in bursts, until `_loaded`."""
@@ -340,7 +336,7 @@ class Group:
                 producer.poll(0)
                 if self._loaded.wait(PAUSE_SECONDS):
                     break
-        assert producer.flush(WAIT_SECONDS) == 0
+        assert producer.flush(PATIENCE_S) == 0
 
     def _delivered(self, error: object, message: Message) -> None:
         assert error is None, error
@@ -356,7 +352,7 @@ class Group:
         while not self._over.wait(LOOK_SECONDS):
             begun = now()
             try:
-                answer = outsider.committed(everything, WAIT_SECONDS)
+                answer = outsider.committed(everything, PATIENCE_S)
             except KafkaException:
                 continue
             offsets = tuple(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -12,9 +11,9 @@ from pathlib import Path
 
 from tests.interop.kafka import HOST, ToolError, free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import attempts
 
 HOME = REPOSITORY / ".cache" / "apicurio-registry"
-START_SECONDS = 180.0
 """It takes 10 s on an idle machine."""
 
 
@@ -36,11 +35,11 @@ def apicurio(directory: Path) -> Iterator[str]:
     with log.open("wb") as output:
         process = subprocess.Popen(command, cwd=directory, stdout=output, stderr=output)
     try:
-        deadline = time.monotonic() + START_SECONDS
-        while not _answers(url):
-            if process.poll() is not None or time.monotonic() > deadline:
-                raise ToolError(f"Apicurio Registry does not start:\n{log.read_text()[-2000:]}")
-            time.sleep(0.2)
+        for _ in attempts(lambda: f"Apicurio Registry:\n{log.read_text()[-2000:]}", pause=0.2):
+            if _answers(url):
+                break
+            if process.poll() is not None:
+                raise ToolError(f"Apicurio Registry has ended:\n{log.read_text()[-2000:]}")
         yield url
     finally:
         process.kill()

@@ -41,9 +41,9 @@ from barnabas.wire.messages.offset_for_leader_epoch_request import (
     OffsetForLeaderTopic,
 )
 from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import HOST, Node
 from tests.server.hostile.target import Client
+from tests.support.waiting import PATIENCE_S, attempts
 
 M = TypeVar("M", bound=Message)
 GROUPS = ("readers", "java-group", "members")
@@ -143,7 +143,7 @@ def read_all(
     found: dict[Partition, list[tuple[int, tuple[Any, ...]]]] = {at: [] for at in partitions}
     open_ends = set(partitions)
     while open_ends:
-        batch = consumer.consume(5_000, 0.2) or [consumer.poll(WAIT_SECONDS)]
+        batch = consumer.consume(5_000, 0.2) or [consumer.poll(PATIENCE_S)]
         for message in batch:
             assert message is not None, f"{open_ends} do not end"
             at = (message.topic(), message.partition())
@@ -310,9 +310,8 @@ def _configs(result: DescribeConfigsResult) -> Section:
 
 def loaded(get: Callable[[], M], errors: Callable[[M], list[int]]) -> M:
     """The first answer in which no coordinator is still loading."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while LOADING.intersection(errors(answer := get())):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.1)
+    for _ in attempts("the coordinators to load"):
+        if not LOADING.intersection(errors(answer := get())):
+            break
     assert not any(errors(answer)), answer
     return answer

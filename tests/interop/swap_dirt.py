@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient
 
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node
 from tests.interop.seen import TOPIC as CONFIGS_OF_TOPIC
 from tests.interop.seen import read_all
 from tests.interop.swap_files import LEFT_OVER
-from tests.interop.swap_work import SMALL_SEGMENTS, alter, create, leave_half_deleted
+from tests.interop.swap_work import SMALL_SEGMENTS, alter, leave_half_deleted
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S, eventually
 
 TOPIC = "dirty"
 LAG, LONG = "min.compaction.lag.ms", "3600000"
@@ -27,8 +26,7 @@ class Dirt:
 
     def __init__(self, node: Node) -> None:
         compact = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", LAG: LONG}
-        admin = AdminClient({"bootstrap.servers": node.address})
-        create(admin, {TOPIC: (1, {**SMALL_SEGMENTS, **compact})})
+        create_topic(node.address, TOPIC, configs={**SMALL_SEGMENTS, **compact})
         self._newest: dict[bytes, bytes] = {}
         self._written = 0
 
@@ -41,14 +39,12 @@ class Dirt:
             producer.produce(TOPIC, key=key, value=value + b"d" * 900)
             producer.poll(0)
             self._newest[key] = value
-        assert producer.flush(WAIT_SECONDS) == 0
+        assert producer.flush(PATIENCE_S) == 0
         self._written += RECORDS
         (partition,) = home.glob(f"data*/{TOPIC}-0")
         leave_half_deleted(node, home)
         alter(node, [(CONFIGS_OF_TOPIC, TOPIC, LAG, "0")])
-        deadline = time.monotonic() + WAIT_SECONDS
-        while not _is_being_cleaned(partition):
-            assert time.monotonic() < deadline, "the cleaner does not come"
+        eventually(lambda: _is_being_cleaned(partition), "the cleaner", pause=0)
         node.kill()
         assert _is_being_cleaned(partition)
 

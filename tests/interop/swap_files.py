@@ -5,12 +5,11 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import time
 from pathlib import Path
 
 from barnabas.server.log.names import JOURNAL_GUARD
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import java_tool
+from tests.support.waiting import eventually
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 COMPACTED = ("dense-", "dirty-")
@@ -137,10 +136,11 @@ def left_over(home: Path) -> dict[int, Path]:
 
 def check_settled(home: Path, found: dict[int, Path]) -> None:
     """What was left over is gone, or has got its name; a node at work may have made new ones."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while still := [path for inode, path in left_over(home).items() if inode in found]:
-        assert time.monotonic() < deadline, still
-        time.sleep(0.05)
+
+    def still() -> list[Path]:
+        return [path for inode, path in left_over(home).items() if inode in found]
+
+    eventually(lambda: not still(), lambda: f"the end of {still()}")
 
 
 def half_swapped(partition: Path) -> Path:
@@ -159,7 +159,4 @@ def half_swapped(partition: Path) -> Path:
 
 def wait_for_deletions(home: Path) -> None:
     """Deleted topics leave nothing behind once their delay is over, whoever deleted them."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while left := list(home.glob("data*/*-delete")):
-        assert time.monotonic() < deadline, left
-        time.sleep(0.05)
+    eventually(lambda: not list(home.glob("data*/*-delete")), "the deletions")

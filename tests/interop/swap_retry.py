@@ -16,7 +16,8 @@ from barnabas.wire.messages.produce_request import (
 from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.interop.kafka import HOST, Node
 from tests.interop.seen import ask
-from tests.server.hostile.target import WAIT_SECONDS, Client
+from tests.server.hostile.target import Client
+from tests.support.waiting import attempts
 
 RECORDS = 3
 NEW_TOPIC = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NOT_LEADER_OR_FOLLOWER}
@@ -38,15 +39,13 @@ class Retrier:
     @staticmethod
     def _init(node: Node) -> tuple[int, int]:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
-        deadline = time.monotonic() + WAIT_SECONDS
-        while True:
+        for _ in attempts("a producer id"):
             with Client((HOST, node.port)) as client:
                 answer = ask(client, request, 4, InitProducerIdResponse)
             if answer.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-                assert answer.error_code == 0
-                return answer.producer_id, answer.producer_epoch
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+                break
+        assert answer.error_code == 0
+        return answer.producer_id, answer.producer_epoch
 
     def go_on(self, node: Node) -> None:
         """Two more batches, acknowledged."""
@@ -78,11 +77,10 @@ class Retrier:
     def _produce(self, node: Node, batch: bytes) -> tuple[int, int]:
         data = [TopicProduceData(self.topic, partition_data=[PartitionProduceData(0, batch)])]
         request = ProduceRequest(acks=-1, timeout_ms=10_000, topic_data=data)
-        deadline = time.monotonic() + WAIT_SECONDS
-        while True:
+        for _ in attempts(f"the leader of {self.topic}"):
             with Client((HOST, node.port)) as client:
                 answer = ask(client, request, VERSION, ProduceResponse)
             partition = answer.responses[0].partition_responses[0]
-            if partition.error_code not in NEW_TOPIC or time.monotonic() > deadline:
-                return partition.error_code, partition.base_offset
-            time.sleep(0.05)
+            if partition.error_code not in NEW_TOPIC:
+                break
+        return partition.error_code, partition.base_offset

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import time
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -13,13 +12,13 @@ from confluent_kafka.admin import (
     ConfigEntry,
     ConfigResource,
     NewPartitions,
-    NewTopic,
     ResourceType,
     ScramCredentialInfo,
     ScramMechanism,
     UserScramCredentialUpsertion,
 )
 
+from barnabas.admin import NewTopic
 from barnabas.wire.messages.alter_client_quotas_request import (
     AlterClientQuotasRequest,
     EntityData,
@@ -35,10 +34,11 @@ from barnabas.wire.messages.incremental_alter_configs_request import (
 from barnabas.wire.messages.incremental_alter_configs_response import (
     IncrementalAlterConfigsResponse,
 )
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import HOST, Node, java_command, run
 from tests.interop.seen import BROKER, TOPIC, ask
 from tests.server.hostile.target import Client
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, attempts, eventually
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 SMALL_SEGMENTS = {"segment.bytes": "1048576", "retention.ms": "-1"}
@@ -79,7 +79,7 @@ TOPICS: dict[str, tuple[int, dict[str, str]]] = {
 def write_as_kafka(node: Node, home: Path) -> None:
     """Every kind of topic, record, transaction and setting; a topic deleted as the last deed."""
     admin = AdminClient({"bootstrap.servers": node.address})
-    create(admin, TOPICS)
+    create(node, TOPICS)
     for number, codec in enumerate(CODECS):
         produce(node, codec, number)
     change_configs(node)
@@ -90,7 +90,7 @@ def write_as_kafka(node: Node, home: Path) -> None:
     commit_group_offsets(node)
     read_as_group(node)
     wait_for_cleaner(home)
-    admin.delete_topics(["doomed"])["doomed"].result(WAIT_SECONDS)
+    admin.delete_topics(["doomed"])["doomed"].result(PATIENCE_S)
 
 
 def write_more_as_kafka(node: Node, trip: int) -> None:
@@ -100,40 +100,30 @@ def write_more_as_kafka(node: Node, trip: int) -> None:
     transactions_by_librdkafka(node)
     commit_group_offsets(node)
     admin = AdminClient({"bootstrap.servers": node.address})
-    admin.delete_topics(["doomed"])["doomed"].result(WAIT_SECONDS)
+    admin.delete_topics(["doomed"])["doomed"].result(PATIENCE_S)
 
 
 def leave_half_deleted(node: Node, home: Path) -> None:
     """A topic of which only a directory is left that is to be removed a moment later."""
     topic = "halfway"
     admin = AdminClient({"bootstrap.servers": node.address})
-    create(admin, {topic: (1, {})})
+    create(node, {topic: (1, {})})
     producer = Producer({"bootstrap.servers": node.address})
     producer.produce(topic, b"soon gone", partition=0)
-    assert producer.flush(WAIT_SECONDS) == 0
-    admin.delete_topics([topic])[topic].result(WAIT_SECONDS)
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not list(home.glob(f"data*/{topic}-0.*-delete")):
-        assert time.monotonic() < deadline, f"{topic} is not deleted"
-        time.sleep(0.02)
+    assert producer.flush(PATIENCE_S) == 0
+    admin.delete_topics([topic])[topic].result(PATIENCE_S)
+    eventually(lambda: list(home.glob(f"data*/{topic}-0.*-delete")), pause=0.02)
 
 
 def create_all(node: Node, *, leave_out: str) -> None:
     """Every topic of the list but one."""
     wanted = {name: about for name, about in TOPICS.items() if name != leave_out}
-    create(AdminClient({"bootstrap.servers": node.address}), wanted)
+    create(node, wanted)
 
 
-def create_topic(node: Node, name: str) -> None:
-    """A topic with one partition and no configs."""
-    create(AdminClient({"bootstrap.servers": node.address}), {name: (1, {})})
-
-
-def create(admin: AdminClient, topics: dict[str, tuple[int, dict[str, str]]]) -> None:
+def create(node: Node, topics: dict[str, tuple[int, dict[str, str]]]) -> None:
     """Create topics with partitions and configs."""
-    new = [NewTopic(name, count, 1, config=own) for name, (count, own) in topics.items()]
-    for done in admin.create_topics(new).values():
-        done.result(WAIT_SECONDS)
+    create_topics(node.address, [NewTopic(n, count, 1, own) for n, (count, own) in topics.items()])
 
 
 def produce(node: Node, codec: str, seed: int, *, skip: frozenset[str] = frozenset()) -> None:
@@ -165,7 +155,7 @@ def produce(node: Node, codec: str, seed: int, *, skip: frozenset[str] = frozens
         for topic in ("plain", "a.name_with-7-dashes-0", "stamped", "configured"):
             key = None if number % 5 == 0 else b"%s-%d" % (codec.encode(), number)
             producer.produce(topic, key=key, value=b"v" * number, headers=headers)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def change_configs(node: Node) -> None:
@@ -199,45 +189,43 @@ def change_security(node: Node, admin: AdminClient) -> None:
     info = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
     user = UserScramCredentialUpsertion("alice", info, b"secret", b"salt")
     for done in admin.alter_user_scram_credentials([user]).values():
-        done.result(WAIT_SECONDS)
+        done.result(PATIENCE_S)
 
 
 def shorten(admin: AdminClient) -> None:
     """Delete records: the log starts in the middle of a batch of a later segment."""
     for done in admin.delete_records([TopicPartition("shortened", 0, 2_345)]).values():
-        done.result(WAIT_SECONDS)
+        done.result(PATIENCE_S)
 
 
 def transactions_by_librdkafka(node: Node) -> None:
     """One committed, one aborted, by the protocol of clients without epoch bumps."""
     for name, commit in (("one", True), ("two", False)):
         producer = Producer({"bootstrap.servers": node.address, "transactional.id": name})
-        producer.init_transactions(WAIT_SECONDS)
+        producer.init_transactions(PATIENCE_S)
         producer.begin_transaction()
         for number in range(10):
             producer.produce("ledger", key=b"%s-%d" % (name.encode(), number), partition=0)
             producer.produce("plain", key=b"%s-%d" % (name.encode(), number), partition=1)
         if commit:
-            producer.commit_transaction(WAIT_SECONDS)
+            producer.commit_transaction(PATIENCE_S)
         else:
-            producer.flush(WAIT_SECONDS)
-            producer.abort_transaction(WAIT_SECONDS)
+            producer.flush(PATIENCE_S)
+            producer.abort_transaction(PATIENCE_S)
 
 
 def commit_group_offsets(node: Node) -> None:
     """A group's offsets, by a plain commit."""
     consumer = Consumer({"bootstrap.servers": node.address, "group.id": "readers"})
     offsets = [TopicPartition("plain", 0, 7), TopicPartition("segments", 0, 1234)]
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
+    for _ in attempts("the coordinator"):
         try:
             consumer.commit(offsets=offsets, asynchronous=False)
             break
         except KafkaException as error:
             # The coordinator of a group that was never used is still loading.
-            if error.args[0].code() not in LOADING or time.monotonic() > deadline:
+            if error.args[0].code() not in LOADING:
                 raise
-            time.sleep(0.05)
     consumer.close()
 
 
@@ -246,7 +234,7 @@ def read_as_group(node: Node) -> None:
     settings = {"bootstrap.servers": node.address, "group.id": "members"}
     consumer = Consumer({**settings, "auto.offset.reset": "earliest", "enable.auto.commit": False})
     consumer.subscribe(["plain"])
-    message = consumer.poll(WAIT_SECONDS)
+    message = consumer.poll(PATIENCE_S)
     assert message is not None
     assert message.error() is None, message.error()
     consumer.commit(message, asynchronous=False)
@@ -255,15 +243,14 @@ def read_as_group(node: Node) -> None:
 
 def wait_for_cleaner(home: Path) -> None:
     """Until the compacted topic was compacted once, and the log start is checkpointed."""
-    deadline = time.monotonic() + WAIT_SECONDS
     wanted = (
         ("cleaner-offset-checkpoint", "dense 0 "),
         ("log-start-offset-checkpoint", "shortened 0 2345"),
     )
     for name, text in wanted:
-        while not any(text in path.read_text() for path in home.glob(f"data*/{name}")):
-            assert time.monotonic() < deadline, f"{text!r} does not get into {name}"
-            time.sleep(0.05)
+        for _ in attempts(f"{text!r} in {name}"):
+            if any(text in path.read_text() for path in home.glob(f"data*/{name}")):
+                break
 
 
 def write_as_ours(node: Node, seed: int) -> None:
@@ -274,7 +261,7 @@ def write_as_ours(node: Node, seed: int) -> None:
         "doomed": (1, SMALL_SEGMENTS),
         f"brief-{seed}": (1, {}),
     }
-    create(admin, mine)
+    create(node, mine)
     produce(node, CODECS[seed % len(CODECS)], seed, skip=frozenset({"shortened"}))
     producer = Producer({"bootstrap.servers": node.address, "enable.idempotence": True})
     for number in range(2_000):
@@ -282,12 +269,12 @@ def write_as_ours(node: Node, seed: int) -> None:
         producer.produce("ledger", key=b"ours-%d" % number, value=b"w" * 900, partition=0)
         producer.produce(f"brief-{seed}", key=b"%d" % number)
         producer.poll(0)
-    assert producer.flush(WAIT_SECONDS) == 0
-    count = len(admin.list_topics("plain", timeout=WAIT_SECONDS).topics["plain"].partitions)
-    admin.create_partitions([NewPartitions("plain", count + 1)])["plain"].result(WAIT_SECONDS)
+    assert producer.flush(PATIENCE_S) == 0
+    count = len(admin.list_topics("plain", timeout=PATIENCE_S).topics["plain"].partitions)
+    admin.create_partitions([NewPartitions("plain", count + 1)])["plain"].result(PATIENCE_S)
     change = ConfigEntry(
         "segment.ms", f"{seed}000000000", incremental_operation=AlterConfigOpType.SET
     )
     resource = ConfigResource(ResourceType.TOPIC, "segments", incremental_configs=[change])
-    admin.incremental_alter_configs([resource])[resource].result(WAIT_SECONDS)
-    admin.delete_topics([f"brief-{seed}"])[f"brief-{seed}"].result(WAIT_SECONDS)
+    admin.incremental_alter_configs([resource])[resource].result(PATIENCE_S)
+    admin.delete_topics([f"brief-{seed}"])[f"brief-{seed}"].result(PATIENCE_S)

@@ -9,8 +9,9 @@ import barnabas
 from barnabas import ErrorCode, sync
 from barnabas.metrics import collect, names
 from tests.client.share.jobs import configure
-from tests.connect.workers import eventually, unique
+from tests.connect.workers import unique
 from tests.metrics.scraping import fill, has_all, values
+from tests.support.waiting import eventually
 
 SENDS = "record_send_total", "record_error_total", "record_retry_total"
 EARLIEST = {"auto.offset.reset": "earliest", "fetch.max.wait.ms": 20}

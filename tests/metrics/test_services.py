@@ -16,9 +16,10 @@ from barnabas.registry.server import RegistryThread
 from barnabas.streams import KafkaStreams, RecordError, StreamsBuilder, api
 from barnabas.testing import Broker
 from tests.backup.support import SMALL, backup
-from tests.connect.workers import LocalWorker, eventually
+from tests.connect.workers import LocalWorker
 from tests.metrics.scraping import fill, get, has_all, parsed, scrape, values
 from tests.registry.calls import Calls, record
+from tests.support.waiting import eventually
 
 ERRORS = tuple(names.TASK_ERROR.descriptions)
 

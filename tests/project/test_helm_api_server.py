@@ -7,7 +7,7 @@ import pytest
 
 from tests.interop.helm.chart import CHART, EXTERNAL, NAME, PARTS, helm
 from tests.interop.helm.control_plane import HOST, ControlPlane
-from tests.support.clusters import eventually
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.soak]
 NAMESPACE = "/api/v1/namespaces/kafka"

@@ -18,7 +18,7 @@ from barnabas import AuthenticationFailed
 from barnabas.sync import Admin
 from tests.interop.helm.chart import EXTERNAL, NAME, PARTS, Release
 from tests.interop.helm.pods import HOST, PASSWORD, Pod, Pods
-from tests.support.clusters import PATIENCE_S, eventually
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.interop
 

@@ -14,9 +14,9 @@ import pytest
 
 from tests.interop.kafka import run
 from tests.project import tutorial
-from tests.support.node import until
 from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 README = (REPOSITORY / "README.md").read_text()
 SECONDS = 600
@@ -95,7 +95,7 @@ class Reader:
         assert any("hello from Python" in each for each in printed)
         assert any(re.search(r"NZ\W+12.5", each) for each in printed)
         assert self.run("barnabas consume lines --from beginning --max 2").stdout.count("\n") == 2
-        until(lambda: "greetings" in self.run("barnabas groups lag readers").stdout)
+        eventually(lambda: "greetings" in self.run("barnabas groups lag readers").stdout)
 
 
 @pytest.fixture
@@ -108,6 +108,9 @@ def clone(tmp_path):
 
 
 def test_in_a_clone_and_then_the_tutorial(clone):
+    # `make setup` has just compiled the same sources in the same way.
+    for build in (REPOSITORY / "src").rglob("_native"):
+        shutil.copytree(build, clone / build.relative_to(REPOSITORY))
     with ExitStack() as stack:
         reader = Reader(clone, stack)
         reader.follow({})
@@ -125,7 +128,7 @@ def test_in_a_clone_and_then_the_tutorial(clone):
 
 
 def test_from_a_wheel(clone, tmp_path):
-    """The portable one; test_wheel.py installs the compiled one."""
+    """The portable one; `make test-newest` installs a compiled one."""
     run(
         [
             "env",

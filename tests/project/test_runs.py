@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from tests.support.node import until
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -58,4 +58,4 @@ def test_a_run_leaves_nothing_behind(end, code, tmp_path):
     (tmp_path / "test_leaks.py").write_text(LEAKS.replace("END", end))
     assert run_pytest("-p", "tests.conftest", tmp_path).returncode == code
     left = (tmp_path / "left").read_text().splitlines()
-    until(lambda: not any(map(os.path.exists, left)))
+    eventually(lambda: not any(map(os.path.exists, left)))

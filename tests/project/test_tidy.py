@@ -286,6 +286,19 @@ def test_nothing_imports_a_test_file() -> None:
     report(faults)
 
 
+def test_tests_wait_in_one_way() -> None:
+    """A deadline that is written by hand is too short for some machine, and explains nothing."""
+    own_limits = ("support/waiting.py", "support/cleanup.py", "project/test_tidy.py")
+    faults = [
+        f"{path.relative_to(REPOSITORY)}:{number}: wait with tests/support/waiting.py"
+        for path in python_files("tests")
+        if not path.as_posix().endswith(own_limits)
+        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
+        if re.search(r"monotonic\(\) \+|^(async )?def (until|eventually)\(", line)
+    ]
+    report(faults)
+
+
 def test_the_folders_of_the_tests_mirror_the_source() -> None:
     faults = []
     for path in python_files("tests"):

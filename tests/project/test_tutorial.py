@@ -54,7 +54,9 @@ def address(tmp_path: Path) -> Iterator[str]:
         yield kafka.address
 
 
+@pytest.mark.soak
 def test_the_tutorial_prints_what_it_shows(tmp_path: Path, address: str) -> None:
+    """On Apache Kafka. In CI, test_readme.py follows it on our node."""
     folder = tmp_path / "shop"
     folder.mkdir()
     tutorial.follow(folder, address, lambda line: type_in(line, address, folder))

@@ -20,14 +20,16 @@ def archive(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return dist.build_archive(tmp_path_factory.mktemp("dist") / "archive")
 
 
+@pytest.mark.soak
 def test_the_compiled_wheel_works_in_a_clean_environment(archive: Path, tmp_path: Path) -> None:
-    dist.check_metadata(archive)
+    """CI builds and tries a compiled wheel once, in `make test-newest`."""
     wheel = dist.build_wheel(archive, tmp_path / "wheel")
     assert not wheel.name.endswith("-any.whl")
     dist.install_and_try(wheel, "compiled")
 
 
 def test_without_a_compiler_the_wheel_is_portable(archive: Path, tmp_path: Path) -> None:
+    dist.check_metadata(archive)
     wheel = dist.build_wheel(archive, tmp_path / "wheel", CC="/nonexistent")
     assert wheel.name.endswith("-py3-none-any.whl")
     with ZipFile(wheel) as opened:

@@ -24,18 +24,28 @@ from barnabas.server.log.state.producer_entry import (
     encode_snapshot,
 )
 from tests.interop.kafka import java_command, run
+from tests.interop.recording import JAVA, Recording
 from tests.records.samples import random_records
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
+RECORDING = Recording("records", JAVA / "RecordsTruth.java")
+live = RECORDING.fixture()
 LIMIT = 1 << 24
 NOW = 1_700_000_000_000
 LEVELS = ((0, None), (1, None), (1, 9), (2, None), (3, None), (3, 1), (3, 17), (4, None), (4, -7))
 
 
-def kafka_says(mode: str, lines: Iterable[str]) -> list[str]:
+def kafka_says(mode: str, lines: Iterable[str], expected: list[str] | None = None) -> list[str]:
     """Run `RecordsTruth` of tests/interop/java on `lines`; the lines that it prints."""
-    command = java_command("RecordsTruth", mode, options=("-Xmx512m",))
-    return run(command, stdin="\n".join(lines) + "\n").stdout.splitlines()
+    text = "\n".join(lines) + "\n"
+
+    def ask() -> list[str]:
+        command = java_command("RecordsTruth", mode, options=("-Xmx512m",))
+        return run(command, stdin=text).stdout.splitlines()
+
+    if expected is None:
+        return RECORDING.answer((mode, text), ask)
+    return RECORDING.compared((mode, text), ask, expected)
 
 
 def word(content: bytes | None) -> str:
@@ -104,15 +114,17 @@ def test_uncompressed_batches_are_the_same_bytes(seed: int) -> None:
             log_append_time=append_time,
         )
         ours.append(batch.hex())
-    assert kafka_says("build", lines) == ours
+    assert kafka_says("build", lines, ours) == ours
 
 
 @pytest.mark.parametrize(("codec", "level"), LEVELS)
 def test_each_side_reads_what_the_other_compressed(
-    seed: int, codec: int, level: int | None
+    live: bool, seed: int, codec: int, level: int | None
 ) -> None:
     random = Random(seed + codec)
-    samples = [random_records(random, count) for count in (1, 2, 50, 700)]
+    # Random bytes would make the recording large. In it, the next sample alone fills many blocks.
+    counts = (1, 2, 50, 700) if live else (1, 2, 8)
+    samples = [random_records(random, count) for count in counts]
     samples.append([(b"k", bytes(1_500_000), NOW, ())])
     begin = f"2 {codec} {'-' if level is None else level} - -1 -1 -1 0 0 100 5"
     theirs = kafka_says("build", [line for rows in samples for line in build_lines(rows, begin)])
@@ -125,7 +137,7 @@ def test_each_side_reads_what_the_other_compressed(
         assert [(r.key, r.value, r.timestamp, r.headers) for r in read] == rows
         assert [r.offset for r in read] == list(range(100, 100 + len(rows)))
     expected = [line for batch in ours for line in our_dump(batch)]
-    assert kafka_says("dump", [batch.hex() for batch in ours]) == expected
+    assert kafka_says("dump", [batch.hex() for batch in ours], expected) == expected
 
 
 def odd_streams(payload: bytes) -> dict[str, tuple[Codec, bytes]]:
@@ -214,7 +226,7 @@ def test_rebuilt_batches_are_read_by_kafka(seed: int) -> None:
         rebuild_batch(header, []),
     ]
     expected = [line for one in thinned for line in our_dump(one)]
-    assert kafka_says("dump", [one.hex() for one in thinned]) == expected
+    assert kafka_says("dump", [one.hex() for one in thinned], expected) == expected
 
 
 @pytest.mark.parametrize("magic", [0, 1])

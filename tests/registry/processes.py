@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support.node import BARNABAS, until
+from tests.support.node import BARNABAS
+from tests.support.waiting import eventually
 
 
 @contextmanager
@@ -17,7 +18,7 @@ def running(log: Path, *arguments: str) -> Iterator[tuple[subprocess.Popen[bytes
     with log.open("wb") as out:
         process = subprocess.Popen([*BARNABAS, *arguments], stdout=out, stderr=out)
     try:
-        until(lambda: "Schema registry: " in log.read_text() or process.poll() is not None)
+        eventually(lambda: "Schema registry: " in log.read_text() or process.poll() is not None)
         found = re.search(r"Schema registry: (\S+)", log.read_text())
         assert found, log.read_text()
         yield process, found[1]

@@ -6,6 +6,8 @@ import json
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -15,6 +17,7 @@ import pytest
 
 from barnabas.registry import formats
 from tests.interop.fixtures import absent
+from tests.interop.recording import Recording
 from tests.registry import avro_pairs, json_pairs
 from tests.registry.calls import Calls
 from tests.registry.proto_files import proto_file
@@ -22,22 +25,34 @@ from tests.support.paths import REPOSITORY
 
 SEEDS = [1, *(pytest.param(each, marks=pytest.mark.soak) for each in range(2, 11))]
 pytestmark = [pytest.mark.interop, pytest.mark.parametrize("seed", SEEDS)]
+SOURCE = Path(__file__).with_name("Parsers.java")
+RECORDING = Recording("schema-parsers", SOURCE, REPOSITORY / "tests/interop/registry/pom.xml")
+live = RECORDING.fixture()
 JARS = REPOSITORY / ".cache" / "registry" / "libs"
 Java = Callable[..., Any]
 
 
 @pytest.fixture(scope="module")
 def java() -> Iterator[Java]:
-    if shutil.which("javac") is None or not any(JARS.glob("wire-schema*")):
-        absent("a JDK and the jars of Avro, Wire and Everit")
-    source = Path(__file__).with_name("Parsers.java")
-    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", source]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    """Asks Parsers.java, which starts at the first question that is not recorded."""
+    with ExitStack() as stack:
+
+        @cache
+        def process() -> subprocess.Popen[bytes]:
+            if shutil.which("javac") is None or not any(JARS.glob("wire-schema*")):
+                absent("a JDK and the jars of Avro, Wire and Everit")
+            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", SOURCE]
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+            return stack.enter_context(subprocess.Popen(command, **pipes))
+
+        def ask(question: bytes) -> bytes:
+            process().stdin.write(question + b"\n")
+            process().stdin.flush()
+            return process().stdout.readline()
 
         def request(*arguments: object) -> Any:
-            process.stdin.write(json.dumps(arguments).encode() + b"\n")
-            process.stdin.flush()
-            response = json.loads(process.stdout.readline())
+            question = json.dumps(arguments).encode()
+            response = json.loads(RECORDING.answer(question, lambda: ask(question)))
             assert "error" not in response, f"{response['error']} in {arguments[1]!r}"
             return response["result"]
 

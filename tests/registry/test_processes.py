@@ -20,8 +20,9 @@ from barnabas.host.net.http import HttpFailed
 from barnabas.testing import Broker
 from tests.registry.calls import Calls, record
 from tests.registry.processes import running
-from tests.support.node import BARNABAS, until
+from tests.support.node import BARNABAS
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
@@ -43,7 +44,7 @@ def test_a_secured_node_needs_logins_and_a_right_for_changes(tmp_path: Path) -> 
         assert Calls(url, f"admin:{password}", trust).register("a", '"int"') == 1
         assert Calls(url, "admin:wrong", trust).code("GET /subjects") == 401
         bob = Calls(url, "bob:secret", trust)
-        until(lambda: bob.send("GET /subjects") == (200, ["a"]))
+        eventually(lambda: bob.send("GET /subjects") == (200, ["a"]))
         assert bob.code("DELETE /subjects/a") == 40301
 
 
@@ -64,6 +65,7 @@ def bootstrap(request: pytest.FixtureRequest) -> Iterator[str]:
         yield broker.bootstrap_servers
 
 
+@pytest.mark.depends_on_broker
 def test_three_instances_under_writes_kills_and_freezes(bootstrap: str, tmp_path: Path) -> None:
     numbers, stop = count(), threading.Event()
     answered: list[tuple[int, int]] = []
@@ -82,7 +84,7 @@ def test_three_instances_under_writes_kills_and_freezes(bootstrap: str, tmp_path
 
     def await_progress() -> None:
         goal = len(answered) + 8
-        until(lambda: len(answered) >= goal)
+        eventually(lambda: len(answered) >= goal)
 
     with ExitStack() as stack:
 

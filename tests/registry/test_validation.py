@@ -27,9 +27,10 @@ from barnabas.wire.messages.produce_request import (
     TopicProduceData,
 )
 from barnabas.wire.messages.produce_response import ProduceResponse
-from tests.connect.workers import eventually, read_topic
+from tests.connect.workers import read_topic
 from tests.registry.calls import Calls, record
 from tests.registry.validating import PAYLOAD, Site, outcome, with_registry
+from tests.support.waiting import eventually
 
 VALUES = {"confluent.value.schema.validation": True}
 

@@ -20,10 +20,11 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from barnabas import Consumer, Producer
 from barnabas.serialization import Avro, Context, JsonSchema, Protobuf, Reference, RegistryClient
 from barnabas.serialization.registry.schemas import RegistryError, Schema, SchemaNotFound
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic, absent
+from tests.interop.fixtures import MakeTopic, absent
 from tests.interop.kafka import Node
 from tests.interop.schema_registry import HOME, apicurio
 from tests.serialization.proto_samples import classes
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.interop
 
@@ -137,7 +138,7 @@ def test_on_topics(
         {"bootstrap.servers": servers, "value.serializer": AvroSerializer(theirs, AVRO)}
     )
     their_producer.produce(topic, value=ORDER)
-    assert their_producer.flush(WAIT_SECONDS) == 0
+    assert their_producer.flush(PATIENCE_S) == 0
 
     async def main() -> None:
         avro = Avro(ours, AVRO)
@@ -164,6 +165,6 @@ def test_on_topics(
         }
     )
     their_consumer.subscribe([topic])
-    read = [their_consumer.poll(WAIT_SECONDS) for _ in range(2)]
+    read = [their_consumer.poll(PATIENCE_S) for _ in range(2)]
     their_consumer.close()
     assert [message.value()["number"] for message in read if message is not None] == [5, 6]

@@ -15,15 +15,8 @@ from pathlib import Path
 import pytest
 
 from barnabas.sync import Admin
-from tests.support.clusters import (
-    PATIENCE_S,
-    Load,
-    Member,
-    barnabas,
-    eventually,
-    partitions_of,
-    quorum_of,
-)
+from tests.support.clusters import Load, Member, barnabas, partitions_of, quorum_of
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.interop
 

@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from barnabas.admin import ElectionType, NewTopic
+from barnabas.admin import ElectionType
 from barnabas.sync import Admin
 from tests.interop.fixtures import absent
 from tests.interop.kafka import CLUSTER_ID, PREVIOUS_LIBS, java_command, run
-from tests.support.clusters import Load, Member, barnabas, eventually, partitions_of, quorum_of
+from tests.support.clusters import Load, Member, barnabas, partitions_of, quorum_of
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually
 
 REPLICAS = {
     "offsets.topic.replication.factor": "3",
@@ -80,8 +82,7 @@ def move_leaders(bootstrap: str, topic: str, replicas: list[int]) -> None:
 
 def transact_and_consume(bootstrap: str, topic: str) -> None:
     """Transactions and a group, with ids that fall on every coordinator and markers that cross."""
-    with Admin(bootstrap_servers=bootstrap) as admin:
-        admin.create_topics([NewTopic(topic, 3, 3)])
+    create_topic(bootstrap, topic, 3, replicas=3)
     common = {"bootstrap.servers": bootstrap, "log_level": 2}
     for name in "abc":
         reader = Consumer({**common, "group.id": name})

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.node import DEADLINE_S, Node, Shell, until
+from tests.support.node import Node, Shell
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -22,8 +23,8 @@ def test_connections_do_not_take_the_files_of_the_logs(tmp_path: Path) -> None:
     with ExitStack() as stack:
         clients = []
         for _ in range(400):
-            client = stack.enter_context(socket.create_connection((host, int(port)), DEADLINE_S))
-            client.settimeout(DEADLINE_S)
+            client = stack.enter_context(socket.create_connection((host, int(port)), PATIENCE_S))
+            client.settimeout(PATIENCE_S)
             clients.append(client)
         refused = 0
         for client in clients[40:]:
@@ -46,5 +47,5 @@ def test_many_partitions_are_made_with_few_files(tmp_path: Path) -> None:
     for partition in ("0", "999"):
         shell("produce", "wide", "--partition", partition, stdin=b"here\n")
     # They are made in the background; a stop would leave the rest to the next start.
-    until(lambda: len(list(node.data.glob("wide-*/partition.metadata"))) == 1000)
+    eventually(lambda: len(list(node.data.glob("wide-*/partition.metadata"))) == 1000)
     assert node.stop() == 0

@@ -4,12 +4,15 @@ An archive is never written again by newer code. Each `*_data.py` here is the sc
 archives. To run one with a release's code, in a checkout of that release:
 
     PYTHONPATH=/path/to/this/clone .venv/bin/python -m tests.stored.cluster_data raft de954c2d
+
+Since c7c208be a node stores its path and its host's name. Run a script where that name is
+`localhost`, as after `unshare --uts` and `hostname localhost`.
 """
 
+import json
+import shutil
 import socket
 import tarfile
-import tempfile
-import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -42,24 +45,31 @@ def pack(directory, name):
 @contextmanager
 def new_archive(name):
     """A directory to fill. It becomes the archive `name`, unless a file names this machine."""
-    with tempfile.TemporaryDirectory() as folder:
-        yield Path(folder)
-        private = {folder, str(HERE.parents[1]), socket.gethostname()} - {"localhost"}
-        for path in filter(Path.is_file, Path(folder).rglob("*")):
+    folder = Path("/tmp/barnabas-archive")  # the same on every machine
+    folder.mkdir()
+    try:
+        yield folder
+        private = {str(HERE.parents[1]), socket.gethostname()} - {"localhost"}
+        for path in filter(Path.is_file, folder.rglob("*")):
             assert not [text for text in private if text.encode() in path.read_bytes()], path
-        pack(Path(folder), name)
+        pack(folder, name)
+    finally:
+        shutil.rmtree(folder)
 
 
-def unpack(name, directory):
-    """Extract the archive `name` into `directory`."""
+def unpack(name, directory, *, moved=False):
+    """Extract the archive `name` into `directory`.
+
+    A node takes extracted files for a copy from another machine. That is right if they are `moved`.
+    An upgrade finds its files where they were, so otherwise each node's record of its path, its
+    inode and its machine is set to the new ones, and its inode generation to "unknown".
+    """
     with tarfile.open(HERE / f"{name}.tar.xz") as archive:
         archive.extractall(directory, filter="data")
-
-
-def until(look):
-    """The first true result of `look`."""
-    deadline = time.monotonic() + 90
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"still {found!r}"
-        time.sleep(0.05)
-    return found
+    for file in () if moved else Path(directory).rglob("barnabas.place"):
+        stored = json.loads(file.read_text())
+        inode = (file.parent / "meta.properties").stat().st_ino
+        stored["place"][:3] = [str(file.parent), inode, socket.gethostname()]
+        file.write_text(json.dumps(stored))
+        seen = file.with_name("barnabas.seen-metadata")
+        seen.write_text(json.dumps(json.loads(seen.read_text()) | {"inode_generation": 0}))

@@ -10,9 +10,10 @@ import sys
 from barnabas import admin as api
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import TIME_MS, barnabas, client_of, offsets, send
 from tests.stored.cluster_data import SECURED
+from tests.support.waiting import eventually
 
 CONFIG = {**NEVER_EXPIRE, **SECURED}
 ORDERS = [("orders", n) for n in range(3)]
@@ -24,7 +25,7 @@ def _fill(client, admin, payer, location):
     records, contents = [], {}
 
     def begin(name, offset):
-        until(lambda: offsets(client, PAYMENTS) == offsets(client, PAYMENTS, committed=True))
+        eventually(lambda: offsets(client, PAYMENTS) == offsets(client, PAYMENTS, committed=True))
         payer.begin_transaction()
         records.extend(send(payer, PAYMENTS, name))
         payer.send_offsets_to_transaction({ORDERS[0]: offset}, "transactional")

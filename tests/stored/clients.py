@@ -6,7 +6,7 @@ from typing import NamedTuple
 from barnabas.admin import OffsetSpec
 from barnabas.cli.main import run
 from barnabas.sync import Admin, Consumer
-from tests.stored.archives import until
+from tests.support.waiting import eventually
 
 BARNABAS = [sys.executable, "-m", "barnabas"]
 TIME_MS = 1_700_000_000_000
@@ -81,7 +81,7 @@ def read(client, partitions, *, committed=False):
             events.extend(consumer.get_many(10_000, timeout_ms=50))
             return all(consumer.position(name) >= end for name, end in ends.items())
 
-        until(complete)
+        eventually(complete)
     return sorted(
         Row(*e[:4], e.key.decode(), e.value.decode(), {k: v.decode() for k, v in e.headers})
         for e in events

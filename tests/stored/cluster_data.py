@@ -14,7 +14,8 @@ from pathlib import Path
 from barnabas import admin as api
 from barnabas import testing
 from barnabas.sync import Admin, Consumer, Producer
-from tests.stored.archives import NEVER_EXPIRE, pack, until
+from tests.stored.archives import NEVER_EXPIRE, pack
+from tests.support.waiting import eventually
 
 SECURED = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -53,7 +54,7 @@ def records(client, partitions, isolation="read_uncommitted"):
             reached = {(event.topic, event.partition): event.offset + 1 for event in found}
             return all(reached.get(name, 0) >= end.offset for name, end in ends.items())
 
-        until(complete)
+        eventually(complete)
     return sorted(
         [*event[:4], repr(event.key), repr(event.value), repr([*map(tuple, event.headers)])]
         for event in found
@@ -129,7 +130,7 @@ def _produce(client):
         time.sleep(0.3)
     with Producer(**client) as producer:
         producer.send("prices", b"in the active segment", key=b"last")
-    until(lambda: len(records(client, [("prices", 0)])) == 13)
+    eventually(lambda: len(records(client, [("prices", 0)])) == 13)
     time.sleep(3)  # the other replicas compact, too
 
 
@@ -163,7 +164,7 @@ def fill(client, secured):
         for protocol in GROUPS[:2]:
             own = {"group_id": protocol, "group_protocol": protocol}
             with Consumer("orders", **client, **own, auto_offset_reset="earliest") as consumer:
-                until(lambda consumer=consumer: consumer.get_many(1))
+                eventually(lambda consumer=consumer: consumer.get_many(1))
             offsets = {("orders", n): api.OffsetAndMetadata(17 + n, f"é {n}") for n in range(3)}
             admin.alter_consumer_group_offsets(protocol, offsets)
     stack = ExitStack()

@@ -15,8 +15,9 @@ from barnabas.admin import (
     Operation,
 )
 from barnabas.sync import Admin, Consumer, Producer
-from tests.stored.archives import NEVER_EXPIRE, until
+from tests.stored.archives import NEVER_EXPIRE
 from tests.stored.cluster_data import GROUPS, PAYMENTS, SECURED, contents, records
+from tests.support.waiting import eventually
 
 WITH_LOGINS = {
     **NEVER_EXPIRE,
@@ -62,12 +63,14 @@ def check_writing(client):
             producer.send(topic, b"last", partition=partition)
         assert producer.send("orders", b"new", partition=0).result().offset == 20
     values = [b"committed", b"after committed", b"after aborted", b"after open", b"new", b"last"]
-    committed = until(lambda: (found := records(client, PAYMENTS, "read_committed"))[11:] and found)
+    committed = eventually(
+        lambda: (found := records(client, PAYMENTS, "read_committed"))[11:] and found
+    )
     assert [record[5] for record in committed] == [*map(repr, values)] * 2
     for protocol in GROUPS[:2]:
         with Consumer("orders", **client, group_id=protocol, group_protocol=protocol) as consumer:
             events = []
-            until(lambda c=consumer, e=events: e.extend(c.get_many(100)) or len(e) >= 7)
+            eventually(lambda c=consumer, e=events: e.extend(c.get_many(100)) or len(e) >= 7)
         expected = [(0, 17), (0, 18), (0, 19), (0, 20), (1, 18), (1, 19), (2, 19)]
         assert sorted((event.partition, event.offset) for event in events) == expected
     with Admin(**client) as admin:
@@ -112,7 +115,7 @@ def check_upgrade(cluster):
         admin.update_features(
             {"metadata.version": FeatureUpdate(33), "share.version": FeatureUpdate(2)}
         )
-        until(lambda: levels() == {(33, 2)})
+        eventually(lambda: levels() == {(33, 2)})
         admin.create_acls([here, elsewhere])
         token = admin.create_delegation_token(owner="User:bob", renewers=["User:root"])
         holders = [
@@ -123,6 +126,6 @@ def check_upgrade(cluster):
             }
             for node in cluster.running
         ]
-        until(lambda: all(_visible_topics(each) == {"orders"} for each in holders))
+        eventually(lambda: all(_visible_topics(each) == {"orders"} for each in holders))
         admin.expire_delegation_token(token.hmac)
-        until(lambda: all(_visible_topics(each) is None for each in holders))
+        eventually(lambda: all(_visible_topics(each) is None for each in holders))

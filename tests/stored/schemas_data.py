@@ -14,8 +14,9 @@ from functools import partial
 from http.client import HTTPConnection
 
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import BARNABAS, barnabas
+from tests.support.waiting import eventually
 
 
 def avro(name, *fields):
@@ -134,7 +135,7 @@ def write(commit):
     ):
         _fill(node, call)
         folder = directory / "node" / "_schemas-0"
-        until(lambda: all(b"Erased" not in path.read_bytes() for path in folder.glob("*.log")))
+        eventually(lambda: all(b"Erased" not in path.read_bytes() for path in folder.glob("*.log")))
         contents = {path: call("GET", path) for path in PATHS}
         (directory / "contents.json").write_text(json.dumps(contents, indent=1))
 

@@ -10,8 +10,9 @@ import sys
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import client_of, read, send
+from tests.support.waiting import eventually
 
 CONFIG = {**NEVER_EXPIRE, "share.coordinator.state.topic.num.partitions": 2}
 JOBS, LETTERS = [("jobs", 0), ("jobs", 1)], [("dlq.jobs", 0)]
@@ -37,7 +38,7 @@ FATES = [
 def take(queue, count):
     """Acquire `count` jobs, sorted."""
     jobs = []
-    until(lambda: jobs.extend(queue.get_many(100, timeout_ms=100)) or len(jobs) >= count)
+    eventually(lambda: jobs.extend(queue.get_many(100, timeout_ms=100)) or len(jobs) >= count)
     return sorted(jobs, key=lambda job: (job.partition, job.offset))
 
 
@@ -73,7 +74,7 @@ def write(commit):
         with ShareConsumer("jobs", **client, group_id="workers") as queue:
             _work(queue)
         jobs += send(producer, JOBS, "job 8")
-        until(lambda: len(read(client, LETTERS)) == 4)
+        eventually(lambda: len(read(client, LETTERS)) == 4)
         contents = {"jobs": jobs, "letters": read(client, LETTERS)}
         (directory / "contents.json").write_text(json.dumps(contents))
 

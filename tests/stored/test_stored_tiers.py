@@ -6,9 +6,10 @@ import pytest
 
 from barnabas.admin import OffsetSpec
 from barnabas.sync import Admin
-from tests.stored.archives import unpack, until
+from tests.stored.archives import unpack
 from tests.stored.clients import TIME_MS, client_of, offsets, read, rows
 from tests.stored.tiers_data import BOTH, LOG_START, TIERED, fill, local_start, tiering_node
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def test_both_tiers_are_read_and_tiering_goes_on(stored, tmp_path):
         assert offsets(client, BOTH, OffsetSpec.EARLIEST) == dict.fromkeys(BOTH, LOG_START)
         assert offsets(client, BOTH, TIME_MS + 13) == dict.fromkeys(BOTH, 13)
         new = fill(client, 2)
-        until(lambda: local_start(client) > new[0].offset)
+        eventually(lambda: local_start(client) > new[0].offset)
         node.restart()
         assert read(client, BOTH, committed=True) == rows(records + new, ["aborted"])
 
@@ -39,7 +40,7 @@ def test_the_stored_objects_are_deleted_with_their_records(stored, tmp_path):
     assert len(objects) > 5
     with tiering_node(tmp_path) as node, Admin(**client_of(node)) as admin:
         admin.delete_records({TIERED: stored["local start"]})
-        until(lambda: not any(path.exists() for path in objects))
+        eventually(lambda: not any(path.exists() for path in objects))
 
 
 @pytest.mark.usefixtures("stored")
@@ -53,5 +54,5 @@ def test_only_the_manifest_reveals_a_lost_first_segment(has_manifest, tmp_path, 
         (folder / "barnabas-segments.deleted").unlink()
     with tiering_node(tmp_path) as node:
         offsets(client_of(node), BOTH)
-        until(lambda: not has_manifest or "local-0 is damaged" in caplog.text)
+        eventually(lambda: not has_manifest or "local-0 is damaged" in caplog.text)
     assert ("local-0 is damaged" in caplog.text) is has_manifest

@@ -7,7 +7,8 @@ from pathlib import Path
 from barnabas.cli.main import run
 from barnabas.sync import Admin
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, unpack, until
+from tests.stored.archives import NEVER_EXPIRE, unpack
+from tests.support.waiting import eventually
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "upgrading.md").read_text("utf-8")
 
@@ -37,6 +38,6 @@ def test_the_levels_go_up_and_not_down(tmp_path, capsys):
 
         assert level() == 30
         assert [barnabas(each) for each in commands] == [0, 0, 0]
-        until(lambda: level() == 33)
+        eventually(lambda: level() == 33)
         assert barnabas("cluster features downgrade --release-version 4.3") != 0
     assert "could lose metadata" in " ".join(capsys.readouterr().err.split())

@@ -11,8 +11,9 @@ import sys
 from barnabas.admin import OffsetSpec
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import TIME_MS, client_of, offsets, send
+from tests.support.waiting import eventually
 
 TIERED, LOCAL = BOTH = [("tiered", 0), ("local", 0)]
 LOG_START = 2
@@ -70,7 +71,7 @@ def write(commit):
         records += _transact(client) + fill(client, 1)
         with Admin(**client) as admin:
             admin.delete_records(dict.fromkeys(BOTH, LOG_START))
-        until(lambda: len(list(directory.glob("node/tiered-0/*.log*"))) == 1)
+        eventually(lambda: len(list(directory.glob("node/tiered-0/*.log*"))) == 1)
         kept = [row for row in records if row.offset >= LOG_START]
         contents = {"records": kept, "local start": local_start(client)}
         (directory / "contents.json").write_text(json.dumps(contents))

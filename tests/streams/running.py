@@ -2,27 +2,11 @@
 
 from __future__ import annotations
 
-import time
-from contextlib import suppress
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
-import pytest
-
-from barnabas.streams import (
-    StoreNotAvailable,
-)
 from barnabas.sync import Consumer
-
-
-def until(holds, seconds=90):
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        with suppress(StoreNotAvailable):
-            if found := holds():
-                return found
-        time.sleep(0.05)
-    pytest.fail("waited in vain")
+from tests.support.waiting import eventually
 
 
 def read(node, topic, partitions, enough):
@@ -39,7 +23,7 @@ def read(node, topic, partitions, enough):
             found.update((event.key, event.value) for event in consumer.get_many(timeout_ms=100))
             return enough(found)
 
-        until(more)
+        eventually(more)
     return found
 
 

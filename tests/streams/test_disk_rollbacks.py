@@ -11,8 +11,9 @@ from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL
-from tests.connect.workers import eventually, produce
+from tests.connect.workers import produce
 from tests.support.skew import MINUTE_MS, skew_clients
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(autouse=True, params=[0, 10, -10])

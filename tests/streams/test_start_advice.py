@@ -8,12 +8,13 @@ from importlib.metadata import requires
 
 import pytest
 
-from barnabas.streams import KafkaStreams, StreamsError
+from barnabas.streams import KafkaStreams, StoreNotAvailable, StreamsError
 from barnabas.streams.instance import persistent_by_default
 from barnabas.sync import Producer
 from barnabas.testing import Broker
-from tests.streams.running import get, until
+from tests.streams.running import get
 from tests.streams.simulated import counting
+from tests.support.waiting import eventually
 
 
 def test_each_setting_that_a_message_names_is_corrected(tmp_path, free_port):
@@ -37,7 +38,7 @@ def test_each_setting_that_a_message_names_is_corrected(tmp_path, free_port):
             with pytest.raises(StreamsError, match=f"(correct|Set|another) {name}"):
                 KafkaStreams(counting(), right | {"http.listener": 0} | {name: wrong}).start()
         with KafkaStreams(counting(), right) as streams:
-            until(lambda: streams.store("counts").get("k") == 1)
+            eventually(lambda: streams.store("counts").get("k") == 1, ignoring=StoreNotAvailable)
             url = f"http://127.0.0.1:{free_port}/stores"
             assert "name this host in application.server" in get(url, Host="other.test")[1]
             assert get(url, Host="shop.test")[0] == 200

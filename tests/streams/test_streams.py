@@ -33,9 +33,10 @@ from barnabas.sync import Producer
 from barnabas.testing import Broker
 from tests.server.security.secured import client as secured_client
 from tests.server.security.secured import node as secured_node
-from tests.streams.running import get, read, until
+from tests.streams.running import get, read
 from tests.support.node import Shell
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.processes
 
@@ -70,6 +71,7 @@ def app(node, request, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.depends_on_broker
 def test_the_manuals_program_runs_stops_is_queried_and_starts_over(node, tmp_path, monkeypatch):
     source = PROGRAM.replace("localhost:9092", node.bootstrap_servers)
     for name in ("orders", "paid", "orders-per-minute"):
@@ -102,7 +104,7 @@ def test_the_manuals_program_runs_stops_is_queried_and_starts_over(node, tmp_pat
         source.replace("KafkaStreams(\n", "streams = KafkaStreams(\n").replace(".run()", ""), names
     )
     with names["streams"] as streams:
-        until(lambda: sum(t.counters["processed"] for t in streams.status()[0].tasks) == 5)
+        eventually(lambda: sum(t.counters["processed"] for t in streams.status()[0].tasks) == 5)
         exec(QUERIES, names)
     assert (names["count"], len(names["everything_here"]), names["where"].local) == (2, 1, True)
 
@@ -111,9 +113,12 @@ def test_the_http_endpoint_finds_the_instance_that_owns_a_key(node, app):
     send(node, app.topic, [(key, 21) for key in KEYS * 2])
     with app(http_listener=0) as first, app(http_listener=0, num_standby_replicas=0) as second:
         both = first, second
-        until(lambda: all([t.state for t in s.status()[0].tasks] == ["running"] for s in both))
-        until(lambda: [v for s in both for _, v in s.store("sums").all()] == [42] * len(KEYS))
-        until(lambda: first.state is second.state is State.RUNNING)
+        eventually(lambda: all([t.state for t in s.status()[0].tasks] == ["running"] for s in both))
+        eventually(
+            lambda: [v for s in both for _, v in s.store("sums").all()] == [42] * len(KEYS),
+            ignoring=StoreNotAvailable,
+        )
+        eventually(lambda: first.state is second.state is State.RUNNING)
         here, there = (each.status()[0].endpoint for each in both)
         assert here.startswith("http://127.0.0.1:")
         for key in KEYS:
@@ -262,7 +267,10 @@ def test_a_key_without_windows_is_not_found(node, app, tmp_path, windows):
     send(node, app.topic, [("a", 1)])
     settings = {"application.id": app.topic, "bootstrap.servers": node.bootstrap_servers}
     with KafkaStreams(builder.build(), settings, state_dir=tmp_path, http_listener=0) as streams:
-        until(lambda: streams.state is State.RUNNING and streams.store("counts").fetch("a"))
+        eventually(
+            lambda: streams.state is State.RUNNING and streams.store("counts").fetch("a"),
+            ignoring=StoreNotAvailable,
+        )
         url = f"{streams.status()[0].endpoint}/stores/counts"
         assert [row["value"] for row in json.loads(get(f"{url}/a")[1])] == [1]
         assert [get(f"{url}/{path}")[0] for path in ("b", "a?to=1", "a?limit=0")] == [404, 404, 200]
@@ -294,7 +302,9 @@ def test_security_settings_reach_every_inner_client(tmp_path):
         for state in ("first", "restored"):
             settings = secured_client(broker, state_dir=tmp_path / state)
             with KafkaStreams(builder.build(), settings, **options) as streams:
-                until(lambda s=streams: s.store("counts").get("a") == 1)
+                eventually(
+                    lambda s=streams: s.store("counts").get("a") == 1, ignoring=StoreNotAvailable
+                )
         with pytest.raises(StreamsError, match="Cannot start") as refused:
             KafkaStreams(builder.build(), settings | {"sasl.password": "no"}, **options).start()
         assert isinstance(refused.value.__cause__, AuthenticationFailed)

@@ -17,11 +17,13 @@ import pytest
 from barnabas.admin import NewTopic
 from barnabas.server.config.cluster import cluster_properties
 from barnabas.streams import KafkaStreams, State
-from barnabas.sync import Admin, Consumer, Producer
+from barnabas.sync import Consumer, Producer
 from tests.interop.kafka import HOST, free_port
 from tests.sim.stream_run import WINDOW_MS, long, topology
-from tests.support.clusters import Member, eventually
+from tests.support.clusters import Member
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
@@ -45,10 +47,8 @@ class Run:
         self.sums, self.counts = defaultdict(list), Counter()
         self.got_sums, self.got_counts = defaultdict(list), {}
         self.enough = threading.Event()
-        with Admin(bootstrap_servers=bootstrap) as admin:
-            names = ("in", "names", "sums", "counts")
-            admin.create_topics([NewTopic(name, PARTITIONS) for name in names])
-            admin.describe_topics(names)  # waits until the broker knows them
+        names = ("in", "names", "sums", "counts")
+        create_topics(bootstrap, [NewTopic(name, PARTITIONS) for name in names])
         self.reader = Consumer(bootstrap_servers=bootstrap, isolation_level="read_committed")
         self.reader.assign({(t, n): 0 for t in ("sums", "counts") for n in range(PARTITIONS)})
         with Producer(bootstrap_servers=bootstrap) as producer:
@@ -160,6 +160,7 @@ KILLS = [3, pytest.param(12, marks=pytest.mark.soak)]
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.soak
 @pytest.mark.parametrize("kills", KILLS)
 def test_on_apache_kafka(kills, tmp_path, seed):
     from tests.support.served import kafka_alone

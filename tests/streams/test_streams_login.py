@@ -5,7 +5,8 @@ from __future__ import annotations
 from barnabas.streams import KafkaStreams, State, StreamsBuilder
 from barnabas.testing import Broker
 from tests.server.security.secured import client, node
-from tests.streams.running import get, until
+from tests.streams.running import get
+from tests.support.waiting import eventually
 
 JAAS = "listener.name.plaintext.plain.sasl.jaas.config"
 
@@ -19,13 +20,13 @@ def test_state_and_health_follow_the_login(tmp_path, monkeypatch):
     with Broker(settings) as broker:
         broker.create_topic("t")
         with KafkaStreams(builder.build(), client(broker), **options) as streams:
-            until(lambda: streams.state is State.RUNNING)
+            eventually(lambda: streams.state is State.RUNNING)
             health = f"{streams.status()[0].endpoint}/health"
             broker._overrides[JAAS] = "M required user_admin=other;"
             broker.restart()
-            until(lambda: streams.state is State.LOGIN_FAILED)
+            eventually(lambda: streams.state is State.LOGIN_FAILED)
             status, body, _ = get(health)
             assert (status, "LOGIN_FAILED" in body) == (503, True)
             broker._overrides[JAAS] = settings[JAAS]
             broker.restart()
-            until(lambda: get(health)[0] == 200)
+            eventually(lambda: get(health)[0] == 200)

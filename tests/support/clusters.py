@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import sys
 import threading
-import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from io import BytesIO, StringIO, TextIOWrapper
 from itertools import pairwise
@@ -20,16 +19,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from barnabas.cli.main import run as run_cli
 from barnabas.sync import Admin
 from tests.interop.kafka import CLUSTER_ID, HOST, Node, ToolError, free_port, run
-
-PATIENCE_S = 120
-
-
-def eventually(holds: Callable[[], object], what: str = "") -> None:
-    """Wait until `holds` is true."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline, f"waited in vain for {what or holds}"
-        time.sleep(0.05)
+from tests.support.waiting import PATIENCE_S, eventually
 
 
 class Result(NamedTuple):

@@ -7,24 +7,14 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from tests.support.forked import origin
+from tests.support.waiting import PATIENCE_S
 
 BARNABAS = (sys.executable, "-c", "from barnabas.cli.main import main; main()")
-DEADLINE_S = 60
-"""When to give up; nothing here is measured."""
-
-
-def until(done: Callable[[], bool]) -> None:
-    """Wait for something that is bound to happen."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def start_arguments(data: Path, port: int = 0) -> list[str]:
@@ -63,7 +53,7 @@ class Node:
     def end(self, number: int) -> int:
         """Send a signal, wait, and return the exit code."""
         self.process.send_signal(number)
-        code = self.process.wait(DEADLINE_S)
+        code = self.process.wait(PATIENCE_S)
         if self.process.stdout is not None:
             self.process.stdout.close()
         return code
@@ -76,7 +66,7 @@ class Node:
 def run(address: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
     """One command against the node at `address`, whatever it returns."""
     env = os.environ | {"BARNABAS_BOOTSTRAP": address}
-    return origin().run(arguments, env, stdin, DEADLINE_S)
+    return origin().run(arguments, env, stdin, PATIENCE_S)
 
 
 class Shell:

@@ -8,10 +8,9 @@ from typing import Protocol
 
 import pytest
 
-from barnabas.admin import NewTopic, OffsetSpec
-from barnabas.sync import Admin
 from tests.interop.fixtures import KEEP_OLD, home_of_kafka
 from tests.interop.kafka import KafkaProcess
+from tests.support.topics import create_topic
 
 FAST: Mapping[str, str] = {
     "group.initial.rebalance.delay.ms": "0",
@@ -59,10 +58,7 @@ class ApacheKafka(KafkaProcess):
         self, name: str, partitions: int = 1, *, configs: Mapping[str, str] | None = None
     ) -> None:
         """Create a topic. Raises `AdminError`."""
-        with Admin(bootstrap_servers=self.address) as admin:
-            admin.create_topics([NewTopic(name, partitions, 1, configs or {})])
-            # Kafka answers before its broker leads the partitions; this call waits for that.
-            admin.list_offsets({(name, index): OffsetSpec.LATEST for index in range(partitions)})
+        create_topic(self.address, name, partitions, configs=configs)
 
     def restart(self) -> None:
         """Stop it, and start it on the same data and the same port."""

@@ -10,6 +10,7 @@ import struct
 import subprocess
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from random import Random
 
 import pytest
@@ -20,20 +21,28 @@ from barnabas.wire.errors import ErrorCode
 from barnabas.wire.layout import Where, place
 from barnabas.wire.message import Message
 from tests.interop.kafka import java_command
+from tests.interop.recording import JAVA, Recording
 from tests.wire.samples import classes, every_version, random_message
 
 pytestmark = pytest.mark.interop
+RECORDING = Recording("codec", JAVA / "CodecTruth.java")
+live = RECORDING.fixture()
 
 ROUNDS = 12
 Frame = tuple[str, int, bytes]
 
 
-def kafka_says(*arguments: str, stdin: bytes = b"") -> bytes:
+def run_java(*arguments: str, stdin: bytes = b"") -> bytes:
     """Run `CodecTruth` of tests/interop/java and return what it prints."""
     command = java_command("CodecTruth", *arguments, options=("-Xmx512m",))
     done = subprocess.run(command, input=stdin, capture_output=True, check=False, timeout=120)
     assert done.returncode == 0, done.stderr.decode(errors="replace")
     return done.stdout
+
+
+def kafka_says(*arguments: str) -> bytes:
+    """The same, from the recording."""
+    return RECORDING.answer(arguments, partial(run_java, *arguments))
 
 
 def frame(name: str, version: int, data: bytes) -> bytes:
@@ -109,14 +118,17 @@ def test_defaults_are_those_of_kafka() -> None:
 
 
 @pytest.mark.usefixtures("java")
-def test_messages_made_by_kafka_are_read_and_written_back_identically(seed: int) -> None:
+def test_messages_made_by_kafka_are_read_and_written_back_identically(
+    live: bool, seed: int
+) -> None:
+    rounds = ROUNDS if live else 2  # random bytes make the recording large
     known = {cls.NAME: cls for cls in classes()}
     seen: Counter[tuple[str, int]] = Counter()
-    for name, version, data in frames(kafka_says("fill", str(seed), str(ROUNDS))):
+    for name, version, data in frames(kafka_says("fill", str(seed), str(rounds))):
         message = decode(known[name], version, data, exact=True)
         assert encode(message, version) == data, f"{name} v{version}, seed {seed}: {message}"
         seen[name, version] += 1
-    expected = {(cls.NAME, version): ROUNDS for cls, version in every_version()}
+    expected = {(cls.NAME, version): rounds for cls, version in every_version()}
     assert seen == expected
     print(f"{len(seen)} message versions, {sum(seen.values())} messages of Kafka's, seed {seed}")
 
@@ -130,7 +142,8 @@ def test_messages_made_here_are_read_and_written_back_identically_by_kafka(seed:
             message = random_message(random, cls, version)
             sent.append((cls.NAME, version, encode(message, version)))
     request = b"".join(frame(*each) for each in sent)
-    answered = list(frames(kafka_says("echo", stdin=request)))
+    echo = RECORDING.compared(request, partial(run_java, "echo", stdin=request), request)
+    answered = list(frames(echo))
     assert len(answered) == len(sent)
     for (name, version, ours), theirs in zip(sent, answered, strict=True):
         assert theirs == (name, version, ours), f"{name} v{version}, seed {seed}"

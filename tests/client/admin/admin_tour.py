@@ -30,6 +30,7 @@ from barnabas.admin import (
     UpgradeType,
 )
 from barnabas.client.errors import ClientError
+from tests.support.waiting import eventually
 
 Found = dict[str, Any]
 TOPIC = ConfigResource(ResourceType.TOPIC, "tour")
@@ -53,12 +54,6 @@ def code(error: KafkaError | ClientError) -> str:
     return error.code.name if isinstance(error, KafkaError) else type(error).__name__
 
 
-def until(holds: Callable[[], bool]) -> None:
-    """Return when something holds: a broker of Apache Kafka answers before it knows."""
-    while not holds():
-        pass
-
-
 def described(topic: TopicDescription) -> TopicDescription:
     """Without its id."""
     assert len(topic.id) == 16
@@ -80,7 +75,7 @@ def topics(admin: sync.Admin) -> Found:
     ]
     dry = admin.create_topics(new, validate_only=True)
     created = admin.create_topics(new)
-    until(lambda: {"tour", "placed", "many"} <= admin.list_topics().keys())
+    eventually(lambda: {"tour", "placed", "many"} <= admin.list_topics().keys())
     ids = {name: each.id for name, each in created.items()}
     names = ("tour", "placed")
     found: Found = {
@@ -105,7 +100,7 @@ def topics(admin: sync.Admin) -> Found:
         "unknown id": failed(lambda: admin.describe_topics([bytes(15) + b"\x63"])),
     }
     admin.create_partitions({"tour": 4, "placed": NewPartitions(3, [[1]])})
-    until(lambda: len(admin.describe_topics(["placed"])["placed"].partitions) == 3)
+    eventually(lambda: len(admin.describe_topics(["placed"])["placed"].partitions) == 3)
     found["more"] = [len(t.partitions) for t in admin.describe_topics(names).values()]
     found["fewer"] = failed(lambda: admin.create_partitions({"tour": 2, "nobody": 2}))
     found["elected"] = failed(lambda: admin.elect_leaders(ElectionType.PREFERRED, [("tour", 0)]))
@@ -135,7 +130,7 @@ def configs(admin: sync.Admin) -> Found:
             group: [ConfigChange("consumer.session.timeout.ms", AlterOp.SET, "50000")],
         }
     )
-    until(lambda: bool(admin.list_config_resources([ResourceType.GROUP])))
+    eventually(lambda: bool(admin.list_config_resources([ResourceType.GROUP])))
     names = ["cleanup.policy", "retention.ms", "segment.bytes"]
     return {
         "topic": {
@@ -289,7 +284,7 @@ def cluster(admin: sync.Admin) -> Found:
     features = admin.describe_features(node=1)
     user = {"user": "ann", "client-id": None}
     admin.alter_client_quotas([QuotaAlteration(user, {"producer_byte_rate": 1e6})])
-    until(lambda: bool(admin.describe_client_quotas()))
+    eventually(lambda: bool(admin.describe_client_quotas()))
     found: Found = {
         "brokers": [(b.id, b.host, b.rack, b.fenced) for b in whole.brokers],
         "controller": whole.controller,
@@ -319,7 +314,7 @@ def cluster(admin: sync.Admin) -> Found:
         {"group.version": FeatureUpdate(0, UpgradeType.UNSAFE_DOWNGRADE)}, validate_only=True
     )
     admin.alter_client_quotas([QuotaAlteration(user, {"producer_byte_rate": None})])
-    until(lambda: not admin.describe_client_quotas())
+    eventually(lambda: not admin.describe_client_quotas())
     found["no quotas"] = admin.describe_client_quotas()
     return found
 

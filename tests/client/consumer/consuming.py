@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -29,8 +27,3 @@ def settings(node: Served, **more: Any) -> dict[str, Any]:
         "heartbeat_interval_ms": 100,
         **more,
     }
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await asyncio.sleep(0.01)

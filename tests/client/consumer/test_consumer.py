@@ -18,8 +18,9 @@ from barnabas.client.errors import ClientError
 from barnabas.sync import Consumer as BlockingConsumer
 from barnabas.sync import Producer
 from barnabas.wire.errors import KafkaError
-from tests.client.consumer.consuming import PROTOCOLS, TopicPartition, send, settings, until
+from tests.client.consumer.consuming import PROTOCOLS, TopicPartition, send, settings
 from tests.support.served import Served
+from tests.support.waiting import eventually_async
 
 
 async def take(consumer: Consumer, count: int) -> list[int]:
@@ -56,6 +57,7 @@ def numbers(names: list[TopicPartition]) -> list[int]:
 
 
 @PROTOCOLS
+@pytest.mark.depends_on_broker
 def test_a_group_goes_on_behind_what_was_processed(node: Served, topic: str, protocol: str) -> None:
     send(node, topic, *range(12), partition=0)
     options = settings(node, group_id=topic, group_protocol=protocol)
@@ -114,19 +116,22 @@ def test_nobody_commits_what_was_lost_as_another_member(node: Served, topic: str
 
 
 @PROTOCOLS
+@pytest.mark.depends_on_broker
 def test_members_share_and_the_listener_hears_it(node: Served, topic: str, protocol: str) -> None:
     options = settings(node, group_id=topic, group_protocol=protocol)
 
     async def main() -> None:
         ears, others = Listener(), Listener()
         async with Consumer(topic, listener=ears, **options) as one:
-            await until(lambda: len(one.assignment()) == 4)
+            await eventually_async(lambda: len(one.assignment()) == 4)
             async with Consumer(topic, listener=others, **options) as other:
-                await until(lambda: len(other.assignment()) == len(one.assignment()) == 2)
+                await eventually_async(
+                    lambda: len(other.assignment()) == len(one.assignment()) == 2
+                )
                 both = one.assignment() + other.assignment()
                 assert sorted(numbers(both)) == [0, 1, 2, 3]
-                await until(lambda: ("assigned", other.assignment()) in others.heard)
-            await until(lambda: len(one.assignment()) == 4)
+                await eventually_async(lambda: ("assigned", other.assignment()) in others.heard)
+            await eventually_async(lambda: len(one.assignment()) == 4)
         assert [what for what, _ in ears.heard].count("lost") == 0
         assert ears.heard[-1][0] == "revoked"
         assert len(ears.heard[-1][1]) == 4
@@ -154,7 +159,7 @@ def test_a_handler_that_blocks_its_loop_keeps_its_partitions_and_is_refused_late
             async with Consumer(topic, revoke_timeout_ms=300, **options) as consumer:
                 seen: set[int] = set()
                 while len(seen) < 4:  # something of every partition is in its hands
-                    await until(lambda: len(consumer.assignment()) == 4)
+                    await eventually_async(lambda: len(consumer.assignment()) == 4)
                     await consumer.seek_to_beginning()
                     await asyncio.sleep(0.1)
                     events = await consumer.get_many(100, timeout_ms=10_000)
@@ -171,7 +176,7 @@ def test_a_handler_that_blocks_its_loop_keeps_its_partitions_and_is_refused_late
     async def others() -> None:
         async with Consumer(topic, **options) as one:
             # All others go on, though one does not answer.
-            await until(lambda: len(one.assignment()) >= 2)
+            await eventually_async(lambda: len(one.assignment()) >= 2)
             found = {event.partition for event in await consume(one, 4)}
             assert found <= set(numbers(one.assignment()))
             free.set()
@@ -195,6 +200,7 @@ def test_a_handler_that_blocks_its_loop_keeps_its_partitions_and_is_refused_late
 
 
 @pytest.mark.slow
+@pytest.mark.depends_on_broker
 def test_offsets_seek_pause_and_time(node: Served, topic: str) -> None:
     send(node, topic, *range(10), partition=1)
     place = (topic, 1)
@@ -228,6 +234,7 @@ def test_offsets_seek_pause_and_time(node: Served, topic: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.depends_on_broker
 def test_a_position_that_is_gone_is_reset(node: Served, topic: str) -> None:
     send(node, topic, *range(3), partition=0)
 
@@ -284,7 +291,7 @@ def test_a_pattern_leaves_internal_topics_out_unless_told_otherwise(
 
     async def found(**more: Any) -> set[str]:
         async with Consumer(pattern, **settings(node, group_id=topic, **more)) as consumer:
-            await until(lambda: bool(consumer.assignment()))
+            await eventually_async(lambda: bool(consumer.assignment()))
             return {name for name, _ in consumer.assignment()}
 
     assert asyncio.run(found()) == {topic}
@@ -292,6 +299,7 @@ def test_a_pattern_leaves_internal_topics_out_unless_told_otherwise(
     assert both == {topic, "__consumer_offsets"}
 
 
+@pytest.mark.depends_on_broker
 def test_a_pattern_finds_topics_that_come_later(node: Served, topic: str) -> None:
     first, second = f"{topic}-one", f"{topic}-two"
     node.create_topic(first)
@@ -300,9 +308,9 @@ def test_a_pattern_finds_topics_that_come_later(node: Served, topic: str) -> Non
         pattern = re.compile(re.escape(topic) + "-.*")
         options = settings(node, group_id=topic, metadata_max_age_ms=100)
         async with Consumer(pattern, **options) as consumer:
-            await until(lambda: consumer.assignment() == [(first, 0)])
+            await eventually_async(lambda: consumer.assignment() == [(first, 0)])
             await asyncio.to_thread(node.create_topic, second)
-            await until(lambda: consumer.assignment() == [(first, 0), (second, 0)])
+            await eventually_async(lambda: consumer.assignment() == [(first, 0), (second, 0)])
 
     asyncio.run(main())
 
@@ -364,7 +372,7 @@ def test_what_ends_the_membership_is_raised_by_every_call(node: Served, topic: s
 
     async def main() -> None:
         async with Consumer(topic, partition_assignment_strategy="range", **options) as one:
-            await until(lambda: len(one.assignment()) == 4)
+            await eventually_async(lambda: len(one.assignment()) == 4)
             async with Consumer(topic, partition_assignment_strategy="sticky", **options) as other:
                 for _ in range(2):
                     with pytest.raises(KafkaError, match="INCONSISTENT_GROUP_PROTOCOL"):
@@ -399,7 +407,7 @@ def test_a_topic_that_comes_later_is_looked_for(
 
     async def main() -> None:
         async with Consumer(name, **options) as consumer:
-            await until(lambda: f"there is no {name!r}" in caplog.text)
+            await eventually_async(lambda: f"there is no {name!r}" in caplog.text)
             await asyncio.to_thread(node.create_topic, name)
             await asyncio.to_thread(send, node, name, 7, partition=0)
             assert await take(consumer, 1) == [7]
@@ -407,6 +415,7 @@ def test_a_topic_that_comes_later_is_looked_for(
     asyncio.run(main())
 
 
+@pytest.mark.depends_on_broker
 def test_read_committed_shows_what_is_committed_and_nothing_else(node: Served, topic: str) -> None:
     with Producer(bootstrap_servers=node.bootstrap_servers, transactional_id=topic) as producer:
         producer.init_transactions()

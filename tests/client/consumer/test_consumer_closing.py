@@ -10,10 +10,11 @@ import pytest
 
 from barnabas import Admin, Consumer, RebalanceListener
 from barnabas.sync import Consumer as BlockingConsumer
-from tests.client.consumer.consuming import PROTOCOLS, TopicPartition, send, settings, until
+from tests.client.consumer.consuming import PROTOCOLS, TopicPartition, send, settings
 from tests.client.lies import at
 from tests.client.lying_proxy import LyingProxy
 from tests.support.served import Served
+from tests.support.waiting import eventually, eventually_async
 
 
 class Committing(RebalanceListener):
@@ -81,7 +82,7 @@ def test_loops_end_when_another_task_stops_the_consumer(node: Served) -> None:
             return [each async for each in getattr(consumer, how)()]
 
         task = asyncio.ensure_future(loop())
-        await until(lambda: len(consumer.assignment()) == 4)
+        await eventually_async(lambda: len(consumer.assignment()) == 4)
         await consumer.stop()
         async with asyncio.timeout(30):
             assert await task == []
@@ -101,7 +102,9 @@ def test_the_event_at_hand_in_a_rebalance_is_committed_at_the_end(node: Served) 
             async for event in consumer:
                 name = (event.topic, event.partition)
                 other = await Consumer("at-hand", **options).start()
-                await until(lambda: not consumer.assignment())  # the rebalance waits for us
+                await eventually_async(
+                    lambda: not consumer.assignment()
+                )  # the rebalance waits for us
                 break
         assert (await other.committed(name))[name].offset == 1
         await other.stop()
@@ -117,7 +120,7 @@ def test_a_consumer_that_nobody_waited_for_leaves_nothing(node: Served) -> None:
             await asyncio.sleep(pause)
             if not starting.cancel():
                 await consumer.stop()
-        await until(lambda: threads_of_clients() <= before)
+        await eventually_async(lambda: threads_of_clients() <= before)
 
     before = threads_of_clients()
     asyncio.run(main())
@@ -174,15 +177,15 @@ def test_an_admin_that_is_cancelled_in_a_call_leaves_nothing(node: Served) -> No
         async with proxy.serving() as address:
             admin = Admin(bootstrap_servers=address)
             task = asyncio.ensure_future(ask(admin))
-            await until(lambda: "ListGroups" in proxy.seen)
+            await eventually_async(lambda: "ListGroups" in proxy.seen)
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
             # The proxy has tasks for as long as a connection is open.
-            await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+            await eventually_async(lambda: asyncio.all_tasks() == {asyncio.current_task()})
             with pytest.raises(RuntimeError, match="not started"):
                 await admin.list_groups()
 
     before = set(threading.enumerate())
     asyncio.run(main())
-    asyncio.run(until(lambda: set(threading.enumerate()) <= before))
+    eventually(lambda: set(threading.enumerate()) <= before)

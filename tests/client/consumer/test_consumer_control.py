@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 
 import pytest
 
@@ -15,12 +14,15 @@ from barnabas.sync import Admin, Consumer, Producer
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.join_group_response import JoinGroupResponse
 from tests.client.consumer.consuming import PROTOCOLS, send, settings
+from tests.support.waiting import attempts
 
 
 def offsets(consumer, count):
-    found, end = [], time.monotonic() + 60
-    while len(found) < count and time.monotonic() < end:
-        found += [(e.partition, e.offset) for e in consumer.get_many(count - len(found))]
+    found = []
+    for _ in attempts(lambda: f"{count} events: {found}", pause=0):
+        if len(found) >= count:
+            break
+        found.extend((e.partition, e.offset) for e in consumer.get_many(count - len(found)))
     return found
 
 
@@ -78,6 +80,7 @@ def test_unsubscribe_leaves_the_group_and_the_consumer_can_go_on(node, topic, pr
         assert offsets(consumer, 1) == [(0, 1)]
 
 
+@pytest.mark.depends_on_broker
 def test_a_transaction_commits_metadata_and_is_fenced_by_the_generation(node, topic):
     send(node, topic, 0, partition=0)
     with (
@@ -96,6 +99,7 @@ def test_a_transaction_commits_metadata_and_is_fenced_by_the_generation(node, to
 
 
 @pytest.mark.parametrize("refusal_first", [True, False])
+@pytest.mark.depends_on_broker
 def test_a_commit_that_races_the_members_own_join_loses_nothing(
     node, topic, monkeypatch, refusal_first
 ):
@@ -129,6 +133,7 @@ def test_a_commit_that_races_the_members_own_join_loses_nothing(
         assert offsets(consumer, 1) == [(0, 1)]
 
 
+@pytest.mark.depends_on_broker
 def test_a_commit_is_not_retried_after_the_partition_had_another_owner(node, topic, monkeypatch):
     commit, name = Coordinator.commit, (topic, 0)
 

@@ -12,8 +12,8 @@ import pytest
 from barnabas import CommitRefused
 from barnabas.sync import Consumer
 from tests.client.consumer.consuming import send, settings
-from tests.support.node import until
 from tests.support.served import Served
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -55,10 +55,10 @@ def test_automatic_commits_stay_in_front_of_the_slowest_thread(
         assert take(consumer) == 0
         assert other.submit(take, consumer).result() == 1
         assert [take(consumer), take(consumer)] == [2, 3]
-        until(lambda: committed(node, topic) > 0)
+        eventually(lambda: committed(node, topic) > 0)
         assert committed(node, topic) == 1
         assert other.submit(take, consumer).result() == 4
-        until(lambda: committed(node, topic) > 1)
+        eventually(lambda: committed(node, topic) > 1)
         assert committed(node, topic) == 3
     assert committed(node, topic) == 4
 
@@ -127,11 +127,11 @@ def test_a_rebalance_waits_for_every_thread(
     with member(node, topic, **eager) as consumer:
         assert [other.submit(take, consumer).result(), take(consumer)] == [0, 1]
         with member(node, topic, **eager):
-            until(lambda: not consumer.assignment())
+            eventually(lambda: not consumer.assignment())
             assert consumer.get_many(timeout_ms=0) == []
             assert committed(node, topic) == 0
             other.submit(consumer.get_many, timeout_ms=0).result()
-            until(lambda: committed(node, topic) == 2)
+            eventually(lambda: committed(node, topic) == 2)
 
 
 def test_a_thread_that_was_too_slow_is_told_whatever_the_others_do(
@@ -144,7 +144,7 @@ def test_a_thread_that_was_too_slow_is_told_whatever_the_others_do(
         consumer.pause((topic, 0))
         assert consumer.get_many(timeout_ms=0) == []
         with member(node, topic, **eager):
-            until(lambda: consumer.group_member()[1] > generation)
+            eventually(lambda: consumer.group_member()[1] > generation)
             with pytest.raises(CommitRefused):
                 other.submit(consumer.group_member).result()
             assert committed(node, topic) == 0

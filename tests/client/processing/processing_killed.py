@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,9 +13,9 @@ from typing import NamedTuple
 
 from barnabas.sync import Producer
 from barnabas.testing.checkers import check_transformed
+from tests.support.waiting import attempts
 
 PROGRAM = Path(__file__).with_name("processing_handlers.py")
-PATIENCE_S = 120
 KILLS = 3
 
 
@@ -51,13 +50,12 @@ def fill(address: str, topic: str, log: Path, records: int, keys: int, seed: int
     return names
 
 
-def until(log: Path, records: int, child: subprocess.Popen[bytes]) -> None:
+def wait_until_done(log: Path, records: int, child: subprocess.Popen[bytes]) -> None:
     """Until so many different records are done."""
-    deadline = time.monotonic() + PATIENCE_S
-    while len(set(offsets(log, "E"))) < records:
+    for _ in attempts(f"{records} records", pause=0.01):
+        if len(set(offsets(log, "E"))) >= records:
+            return
         assert child.poll() is None, "it ended by itself"
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
 
 
 def start(address: str, topic: str, concurrency: int, processes: int) -> subprocess.Popen[bytes]:
@@ -87,7 +85,7 @@ def check_kills(
     for kill in range(KILLS + 1):
         child = start(address, topic, concurrency, processes)
         with killed(child):
-            until(log, records * (kill + 1) // (KILLS + 1), child)
+            wait_until_done(log, records * (kill + 1) // (KILLS + 1), child)
         begun = offsets(log, "B")
         again = set(begun[len(before) :]) & set(before)
         assert len(again) <= concurrency, f"{sorted(again)} were begun again"

@@ -162,6 +162,7 @@ class Assigned(RebalanceListener):
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.depends_on_broker
 def test_partitions_move_while_handlers_run(node: Served, topic: str, protocol: str) -> None:
     sent = send(node, topic, 200)
     handled: list[str] = []

@@ -25,11 +25,12 @@ from tests.client.processing.processing_killed import (
     lines,
     offsets,
     start,
-    until,
+    wait_until_done,
 )
-from tests.interop.fixtures import WAIT_SECONDS, new_topic
+from tests.interop.fixtures import new_topic
 from tests.interop.kafka import Node
 from tests.support.node import Shell
+from tests.support.waiting import PATIENCE_S, eventually_async
 
 pytestmark = pytest.mark.interop
 
@@ -45,11 +46,11 @@ def member(broker: Node, topic: str) -> Consumer:
 async def until_committed(consumer: Consumer, topic: str, count: int) -> None:
     """Until the group is behind so many records of all partitions."""
     names = [(topic, at) for at in await consumer.partitions_for(topic)]
-    while True:
-        found = await consumer.committed(*names)
-        if sum(at.offset for at in found.values()) >= count:
-            return
-        await asyncio.sleep(0.02)
+
+    async def committed() -> bool:
+        return sum(at.offset for at in (await consumer.committed(*names)).values()) >= count
+
+    await eventually_async(committed)
 
 
 def test_coroutines_keep_the_order_of_keys(broker: Node, seed: int) -> None:
@@ -121,10 +122,10 @@ def test_a_killed_process_of_a_handler_repeats_no_more_than_it_had(
     child = start(broker.address, topic, concurrency, 2)
     with killed(child):
         for _ in range(3):  # in parts, so that work is left however late a kill comes
-            until(log, len(names) - count // 8, child)
+            wait_until_done(log, len(names) - count // 8, child)
             os.kill(lines(log)[-1].process, signal.SIGKILL)
             names += fill(broker.address, topic, log, count // 4, 500, seed)
-        until(log, count, child)
+        wait_until_done(log, count, child)
     begun = offsets(log, "B")
     assert len({line.process for line in lines(log)}) >= 4
     assert len(begun) - count <= 3 * concurrency
@@ -195,7 +196,7 @@ def read(broker: Node, topic: str, count: int) -> list[tuple[bytes, dict[str, by
     """What librdkafka reads: value and headers."""
     consumer = Librdkafka({"bootstrap.servers": broker.address, "group.id": "reader"})
     consumer.assign([TopicPartition(topic, 0, 0)])
-    found = consumer.consume(count, WAIT_SECONDS)
+    found = consumer.consume(count, PATIENCE_S)
     consumer.close()
     assert len(found) == count
     return [(each.value() or b"", dict(each.headers() or [])) for each in found]

@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from barnabas import Consumer, Producer
 from barnabas.wire.errors import ErrorCode, KafkaError
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 COUNT = 400
 NOISE = Random(126).randbytes(194 + 4 * COUNT)  # which no codec makes smaller
@@ -25,7 +25,7 @@ def lower(address: str, topic: str, limit: int) -> None:
         entry = ConfigEntry(name, str(limit), incremental_operation=AlterConfigOpType.SET)
         resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
         admin.incremental_alter_configs([resource])[resource].result(30)
-        until(
+        eventually(
             lambda: (
                 admin.describe_configs([resource])[resource].result(30)[name].value == str(limit)
             )

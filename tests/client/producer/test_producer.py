@@ -67,6 +67,7 @@ def stored(broker: Served, topic: str) -> dict[int, list[Record]]:
 # -- asyncio --
 
 
+@pytest.mark.depends_on_broker
 def test_a_record_is_where_its_future_says(broker: Served) -> None:
     broker.create_topic("one", 3)
 
@@ -89,6 +90,7 @@ def test_a_record_is_where_its_future_says(broker: Served) -> None:
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 @pytest.mark.slow
+@pytest.mark.depends_on_broker
 def test_every_codec_carries_many(broker: Served, codec: str) -> None:
     topic = f"codec-{codec}"
     broker.create_topic(topic, 2)
@@ -478,6 +480,7 @@ def test_threads_of_a_forked_process_share_one_producer(broker: Served) -> None:
     assert values == [b"%d" % number for number in range(8)]
 
 
+@pytest.mark.depends_on_broker
 def test_a_partition_that_was_added_since_takes_records(broker: Served) -> None:
     broker.create_topic("grows", 1)
     with (

@@ -1,15 +1,13 @@
 """A topic with jobs, and a share group that starts at its beginning."""
 
-import time
 from itertools import count
 
 from barnabas import ShareConsumer as AsyncShareConsumer
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.sync import Admin, Producer, ShareConsumer
-from tests.console.running import eventually
+from tests.support.waiting import attempts, eventually
 
 _numbers = count()
-PATIENCE_S = 90
 
 
 def configure(address, group, configs):
@@ -60,10 +58,11 @@ class Queue:
 
 def take(consumer, wanted):
     """Exactly `wanted` events."""
-    events, deadline = [], time.monotonic() + PATIENCE_S
-    while len(events) < wanted:
-        assert time.monotonic() < deadline, f"only {events} came"
-        events += consumer.get_many(wanted - len(events), timeout_ms=10_000)
+    events = []
+    for _ in attempts(lambda: f"{wanted} events: {events}", pause=0):
+        if len(events) >= wanted:
+            break
+        events.extend(consumer.get_many(wanted - len(events), timeout_ms=10_000))
     return events
 
 

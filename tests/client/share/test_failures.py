@@ -7,9 +7,9 @@ import pytest
 
 from barnabas import AcknowledgementFailed, ErrorCode
 from barnabas.testing import Broker
-from tests.client.share.jobs import PATIENCE_S, Queue, deliveries, take
-from tests.console.running import eventually
+from tests.client.share.jobs import Queue, deliveries, take
 from tests.support.served import FAST
+from tests.support.waiting import PATIENCE_S, eventually
 
 
 @pytest.fixture(scope="module")

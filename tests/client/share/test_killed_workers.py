@@ -12,7 +12,7 @@ from barnabas import AdminError
 from barnabas.sync import Consumer
 from barnabas.testing import Cluster
 from tests.client.share.jobs import Queue
-from tests.console.running import eventually
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -91,7 +91,7 @@ def test_no_job_is_lost_and_none_returns_after_its_confirmation(tmp_path, seed):
         workers = [start(index) for index in range(4)]
         try:
             for turn in range(1, 9):
-                eventually(lambda t=turn: journal.read_text().count("done") > t * JOBS // 10, 180)
+                eventually(lambda t=turn: journal.read_text().count("done") > t * JOBS // 10)
                 assert [worker.poll() for worker in workers] == [None] * 4
                 index = rng.randrange(4)
                 workers[index].kill()
@@ -100,7 +100,7 @@ def test_no_job_is_lost_and_none_returns_after_its_confirmation(tmp_path, seed):
                 if turn % 3 == 0:
                     cluster.restart(cluster.leader(queue.name, rng.randrange(3)), clean=False)
                     cluster.wait_until_in_sync()
-            eventually(lambda: time.sleep(0.5) or is_finished(queue), 180)
+            eventually(lambda: time.sleep(0.5) or is_finished(queue))
         finally:
             for worker in workers:
                 worker.kill()

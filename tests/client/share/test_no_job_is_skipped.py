@@ -7,7 +7,7 @@ from barnabas.serialization.registry.schemas import RegistryUnavailable
 from barnabas.sync import Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import Queue, deliveries, take
-from tests.console.running import eventually
+from tests.support.waiting import eventually
 
 WHOLE_BATCHES = {"share_acquire_mode": "batch_optimized"}
 

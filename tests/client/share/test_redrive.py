@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from barnabas.admin import NewTopic
-from barnabas.sync import Admin, Producer
+from barnabas.sync import Producer
 from tests.support.node import Shell
 from tests.support.served import Served
+from tests.support.topics import create_topics
 
 pytestmark = pytest.mark.processes
 
@@ -15,9 +16,8 @@ pytestmark = pytest.mark.processes
 @pytest.mark.parametrize("cause", ["size", "name"])
 def test_letters_sent_with_a_refused_one_are_remembered(served: Served, cause: str) -> None:
     good, small, dlq = (f"partly-redriven-{cause}.{each}" for each in ("good", "small", "dlq"))
-    with Admin(bootstrap_servers=served.bootstrap_servers) as admin:
-        tight = NewTopic(small, 1, 1, configs={"max.message.bytes": "20"})
-        admin.create_topics([NewTopic(good, 1, 1), NewTopic(dlq, 1, 1), tight])
+    tight = NewTopic(small, 1, 1, configs={"max.message.bytes": "20"})
+    create_topics(served.bootstrap_servers, [NewTopic(good, 1, 1), NewTopic(dlq, 1, 1), tight])
     origins = [small, good] if cause == "size" else [good, "not a topic"]
     with Producer(bootstrap_servers=served.bootstrap_servers) as producer:
         for origin in origins:

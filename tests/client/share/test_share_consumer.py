@@ -12,10 +12,11 @@ import pytest
 from barnabas import AdminError, DeserializationError, ErrorCode, KafkaError, Reject, RetryAfter
 from barnabas.admin import ShareOffset
 from barnabas.sync import Admin, Producer, ShareConsumer
-from tests.client.share.jobs import PATIENCE_S, Queue, deliveries, fail_once_then_reject, take
-from tests.console.running import eventually
+from tests.client.share.jobs import Queue, deliveries, fail_once_then_reject, take
+from tests.support.waiting import PATIENCE_S, eventually
 
 
+@pytest.mark.depends_on_broker
 def test_accept_release_and_reject(served):
     queue = Queue(served, 5)
     with queue.consumer() as one, queue.consumer() as other:
@@ -160,6 +161,7 @@ def test_closing_ends_a_loop_in_another_thread(served):
     assert not thread.is_alive()
 
 
+@pytest.mark.depends_on_broker
 def test_the_admin_describes_resets_and_deletes(served):
     queue = Queue(served, 4)
     name = queue.name
@@ -202,6 +204,7 @@ def test_a_handler_in_a_process_gets_the_delivery_count(served):
 
 
 @pytest.mark.slow
+@pytest.mark.depends_on_broker
 def test_a_handler_outlasts_its_lock_in_real_time(served):
     queue = Queue(served, 1, {"share.record.lock.duration.ms": 3000})
     with queue.consumer() as consumer:

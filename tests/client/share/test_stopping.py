@@ -11,9 +11,9 @@ import pytest
 
 from barnabas.sync import Admin
 from barnabas.testing import Broker
-from tests.client.share.jobs import PATIENCE_S, Queue, take
-from tests.console.running import eventually
+from tests.client.share.jobs import Queue, take
 from tests.support.served import FAST
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.processes
 
@@ -63,7 +63,7 @@ def test_a_rolling_deployment_under_load_repeats_no_job(broker, workers):
     old = [workers.start(queue, style) for style in ("", "processes", "asyncio")]
     for number, worker in enumerate(old):
         workers.start(queue)
-        eventually(lambda count=4 + number: works(count), 180)
+        eventually(lambda count=4 + number: works(count))
         os.killpg(worker.pid, signal.SIGTERM)
         assert worker.wait(PATIENCE_S) == 0
     eventually(lambda: queue.lag() == 0)
@@ -149,6 +149,6 @@ def test_a_job_that_kills_its_workers_takes_no_other_along(served, workers):
             workers.start(queue)
         return queue.lag() == 0
 
-    eventually(is_over, 180)
+    eventually(is_over)
     assert set(workers.notes("done")) == {"1", "2", "3"}
     assert workers.notes("began").count("poison") == 3

@@ -15,11 +15,12 @@ from barnabas.client.share.settings import ShareConfig
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import Queue, take
-from tests.console.running import console, eventually
+from tests.console.running import console
 from tests.support.clusters import barnabas
 from tests.support.node import BARNABAS, Shell
 from tests.support.paths import REPOSITORY
 from tests.support.served import FAST
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.processes
 

@@ -16,9 +16,9 @@ from barnabas import DeserializationError, Reject, RetryAfter
 from barnabas.client.processing.dead_letters import describe_error
 from barnabas.sync import Consumer
 from barnabas.testing import Broker
-from tests.client.share.jobs import PATIENCE_S, Queue, deliveries, take
-from tests.console.running import eventually
+from tests.client.share.jobs import Queue, deliveries, take
 from tests.support.served import FAST
+from tests.support.waiting import PATIENCE_S, eventually
 
 TWO_ATTEMPTS = {"share.delivery.count.limit": 2}
 AT_ONCE = {**TWO_ATTEMPTS, "barnabas.share.redelivery.delay.ms": 0}
@@ -43,6 +43,7 @@ def given_up(queue):
     return [each[1:4] for each in queue.offsets()[queue.name, 0].given_up]
 
 
+@pytest.mark.depends_on_broker
 def test_postponing_uses_up_no_attempt_and_the_lack_of_dead_letters_is_said_once(served, caplog):
     queue, counts = Queue(served, 1, TWO_ATTEMPTS), []
 

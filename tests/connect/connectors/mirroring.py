@@ -4,7 +4,9 @@ import struct
 
 from barnabas import admin
 from barnabas.sync import Admin, Producer
-from tests.connect.workers import LocalWorker, eventually, read_topic
+from tests.connect.workers import LocalWorker, read_topic
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 MIRROR = "org.apache.kafka.connect.mirror.Mirror"
 
@@ -28,7 +30,9 @@ def check_mirroring(source, target, folder):
         Producer(bootstrap_servers=source) as producer,
     ):
         configs = {"retention.ms": "-1", "min.insync.replicas": "1"}
-        a.create_topics([admin.NewTopic(name, 2, 1, configs) for name in ("orders", "B.back", "x")])
+        create_topics(
+            source, [admin.NewTopic(name, 2, 1, configs) for name in ("orders", "B.back", "x")]
+        )
         for n in range(30):
             more = {"key": b"k%d" % n, "timestamp_ms": 1000 + n, "headers": [("h", b"\xff")]}
             producer.send("orders", b"\x00%d" % n if n != 20 else None, partition=1, **more)

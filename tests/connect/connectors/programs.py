@@ -1,6 +1,6 @@
 """Runs a source that wraps another program."""
 
-from tests.connect.workers import eventually
+from tests.support.waiting import eventually
 
 
 def run_once(source):

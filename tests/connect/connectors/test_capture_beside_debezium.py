@@ -12,11 +12,12 @@ from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.sync import Admin, Consumer
-from tests.connect.workers import LocalWorker, distributed, eventually, read_topic, unique
+from tests.connect.workers import LocalWorker, distributed, read_topic, unique
 from tests.interop.connect.capturing import Database
 from tests.interop.connect.column_types import PRELUDE, history
 from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import JAVA_CONNECTORS, WorkerProcess
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

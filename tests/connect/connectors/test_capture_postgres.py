@@ -14,9 +14,10 @@ from barnabas.connect.errors import Unavailable
 from barnabas.connect.testing import SinkHarness
 from tests.connect.connectors.sql_checks import AUTO, UPSERT, sql
 from tests.connect.round_trips import through_kafka
-from tests.connect.workers import eventually, produce
+from tests.connect.workers import produce
 from tests.interop.connect.capturing import Database, fold
 from tests.interop.connect.databases import Postgres
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

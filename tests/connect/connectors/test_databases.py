@@ -10,11 +10,11 @@ import pytest
 from barnabas.connect import ConnectError
 from barnabas.connect.testing import SinkHarness, SourceHarness
 from tests.connect.connectors.sql_checks import AUTO, CHECKS, UPSERT, sql
-from tests.connect.workers import eventually
 from tests.interop.connect.databases import MariaDb, Postgres
 from tests.interop.connect.processes import WorkerProcess
 from tests.interop.kafka import BarnabasProcess
 from tests.interop.members import QUICK_GROUPS
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -17,7 +17,8 @@ from barnabas.connect.testing import SinkHarness, SourceHarness
 from barnabas.sync import Admin, Producer
 from tests.connect.connectors.sql_checks import UPSERT, sql
 from tests.connect.connectors.targets import DuckDbTarget, SqlTarget, batch_cuts_change_nothing
-from tests.connect.workers import eventually, unique
+from tests.connect.workers import unique
+from tests.support.waiting import eventually
 
 TRUNCATE = Record("test", None, headers=[(TRUNCATE_HEADER, "true")])
 

@@ -26,10 +26,10 @@ from tests.connect.connectors.targets import (
     put_in_random_cuts,
 )
 from tests.connect.round_trips import PLAIN, through_kafka
-from tests.connect.workers import eventually
 from tests.interop.connect.databases import MariaDb, Postgres
 from tests.interop.connectors.installed import installed
 from tests.interop.kafka import HOST
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.filterwarnings("ignore")]
 UNWRAP = {"transforms": "u", "transforms.u.type": "io.debezium.transforms.ExtractNewRecordState"}

@@ -12,9 +12,11 @@ from barnabas.admin import NewTopic
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.connect.connectors.mirroring import own_configs, shown
-from tests.connect.workers import eventually, read_topic
+from tests.connect.workers import read_topic
 from tests.interop.connect.processes import JAVA_CONNECTORS
 from tests.interop.kafka import connect_command
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -90,7 +92,7 @@ def outcome(address, copy, checkpoints):
         return event.value[10:18] == (20).to_bytes(8) and (event.key, event.value)
 
     with Admin(bootstrap_servers=address) as admin:
-        eventually(lambda: {copy, checkpoints, "heartbeats"} <= admin.list_topics().keys(), 200)
+        eventually(lambda: {copy, checkpoints, "heartbeats"} <= admin.list_topics().keys())
         beat = read_topic(address, "heartbeats", 1)[0]
         return {
             "records": shown(read_topic(address, copy, 61)),
@@ -121,8 +123,8 @@ def test_one_file_gives_the_same_copies(tmp_path, seed, more, copy, checkpoints)
         source, javas, ours = (each.bootstrap_servers for each in (one, two, three))
         with Admin(bootstrap_servers=source) as admin:
             configs = {"retention.ms": "-1", "min.insync.replicas": "1"}
-            admin.create_topics(
-                [NewTopic(n, 3, 1, configs) for n in ("orders", "orders-private", "x")]
+            create_topics(
+                source, [NewTopic(n, 3, 1, configs) for n in ("orders", "orders-private", "x")]
             )
             fill(source, chance)
             admin.alter_consumer_group_offsets("done", {("orders", 1): 20})

@@ -8,7 +8,7 @@ from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.connect.connectors.mirroring import own_configs
-from tests.connect.workers import eventually
+from tests.support.waiting import eventually
 
 CONFIG = {"source.cluster.bootstrap.servers": "127.0.0.1:1"}
 

@@ -6,9 +6,9 @@ import socket
 import pytest
 
 from barnabas.connect.testing import SourceHarness
-from tests.connect.workers import eventually
 from tests.interop.connectors.installed import installed, running
 from tests.interop.kafka import free_port
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

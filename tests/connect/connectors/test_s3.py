@@ -9,8 +9,9 @@ import pytest
 from barnabas.connect.testing import SinkHarness
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
-from tests.connect.workers import LocalWorker, eventually
+from tests.connect.workers import LocalWorker
 from tests.interop.connectors.seaweedfs import KEY, SECRET, seaweedfs
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.interop,

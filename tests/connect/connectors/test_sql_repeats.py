@@ -10,7 +10,8 @@ from barnabas.connect.testing import SinkHarness, SourceHarness, apply_transform
 from barnabas.sync import Admin
 from tests.connect.connectors.sql_checks import UPSERT, sql
 from tests.connect.connectors.targets import DuckDbTarget, SqlTarget, orphans_wait_for_their_delete
-from tests.connect.workers import eventually, unique
+from tests.connect.workers import unique
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -9,9 +9,14 @@ from barnabas.connect.testing import SinkHarness
 from tests.connect.connectors.sql_checks import sql
 from tests.connect.connectors.targets import SqlTarget
 from tests.interop.connect.databases import MariaDb, Postgres
+from tests.interop.recording import HERE, Recording
 from tests.interop.sinks.peers import enveloped, in_java, random_fields, random_row
 
 pytestmark = pytest.mark.interop
+RECORDING = Recording(
+    "jdbc-sink", *(HERE / "sinks" / name for name in ("pom.xml", "SinkPeers.java"))
+)
+live = RECORDING.fixture()
 
 KEY = {"id": Schema.INT32, "region": Schema.STRING}
 SOURCE = Schema.struct(dict.fromkeys(("schema", "table"), Schema.STRING))
@@ -34,6 +39,11 @@ SELECT column_name, data_type, character_maximum_length, numeric_precision, nume
   datetime_precision, is_nullable, coalesce(column_default, 'NULL') <> 'NULL'
 FROM information_schema.columns WHERE table_name = '{}' AND table_schema IN ('public', '{}')
 ORDER BY ordinal_position"""
+
+
+def shown(values):
+    """A row as text, which a recording can hold."""
+    return repr([bytes(each) if isinstance(each, memoryview) else each for each in values])
 
 
 def changes(chance, without):
@@ -84,13 +94,17 @@ def test_tables_columns_and_rows_are_those_of_debeziums_sink(kind, user, seed):
             rows = SqlTarget(url := server.url(database)).rows(table)
             rows.sort(key=lambda row: (row["id"], str(row["whole"]), str(row["uid"]), str(row)))
             cells = [cell for row in rows for cell in row.items()]
-            return [*sql(url, COLUMNS.format(table, database)), *cells]
+            return [*map(shown, [*sql(url, COLUMNS.format(table, database)), *cells])]
 
-        in_java(("jdbc", sent, config(javas, table)) for table in CONFIGS)
+        def ask():
+            in_java(("jdbc", sent, config(javas, table)) for table in CONFIGS)
+            return {table: stored(javas, table) for table in CONFIGS}
+
+        theirs = RECORDING.answer((kind.__name__, sent, common, CONFIGS, COLUMNS), ask)
         for table in CONFIGS:
             name, topics = "io.debezium.connector.jdbc.JdbcSinkConnector", records[0].topic
             with SinkHarness(name, config(ours, table) | {"topics": topics}) as sink:
                 sink.put(records)
             assert not sink.reported
-            pairs = zip(stored(ours, table), stored(javas, table), strict=True)
+            pairs = zip(stored(ours, table), theirs[table], strict=True)
             assert not [pair for pair in pairs if pair[0] != pair[1]], table

@@ -7,8 +7,8 @@ import pytest
 
 from barnabas.connect.connectors.syslog_format import Framer, parse
 from barnabas.connect.testing import SourceHarness
-from tests.connect.workers import eventually
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 NOW = datetime(2025, 1, 1, 0, 0, 5, tzinfo=UTC)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -43,6 +42,7 @@ from tests.interop.clients.stops import (
     print_read,
     same,
 )
+from tests.support.waiting import eventually_async
 
 
 @asynccontextmanager
@@ -70,15 +70,6 @@ def consumer(address: str, **settings: Any) -> Any:
     return started(AIOKafkaConsumer(bootstrap_servers=address, group_id=None, **settings))
 
 
-async def until(holds: Callable[[], Awaitable[bool]], what: str) -> None:
-    """Metadata reaches clients in time, not at once."""
-    deadline = time.monotonic() + SECONDS
-    while not await holds():
-        if time.monotonic() > deadline:
-            raise AssertionError(what)
-        await asyncio.sleep(0.02)
-
-
 async def create(client: Any, topic: str, partitions: int = 1, **configs: str) -> type[Exception]:
     """Create a topic and wait for its leaders; what the node said to it."""
     named = {name.replace("_", "."): value for name, value in configs.items()}
@@ -86,7 +77,7 @@ async def create(client: Any, topic: str, partitions: int = 1, **configs: str) -
     answer = await client.create_topics([new])
     error: type[Exception] = for_code(answer.topic_errors[0][1])
     if answer.topic_errors[0][1] == 0:
-        await until(lambda: is_led(client, topic, partitions), f"leaders of {topic}")
+        await eventually_async(lambda: is_led(client, topic, partitions), f"leaders of {topic}")
     return error
 
 
@@ -145,7 +136,7 @@ async def topics(address: str) -> None:
         same(TopicAlreadyExistsError, await create(client, topic), "created twice")
         same(InvalidTopicError, await create(client, "bad name"), "bad name")
         await client.create_partitions({topic: NewPartitions(5)})
-        await until(lambda: is_led(client, topic, 5), "five partitions")
+        await eventually_async(lambda: is_led(client, topic, 5), "five partitions")
         try:
             await client.create_partitions({topic: NewPartitions(3)})
         except InvalidPartitionsError:
@@ -158,7 +149,7 @@ async def topics(address: str) -> None:
         async def gone() -> bool:
             return topic not in await client.list_topics()
 
-        await until(gone, "the topic is gone")
+        await eventually_async(gone, "the topic is gone")
         answer = await client.delete_topics([topic])
         same(
             UnknownTopicOrPartitionError, for_code(answer.topic_error_codes[0][1]), "deleted twice"
@@ -177,7 +168,7 @@ async def configs(address: str) -> None:
             now = await described(client, topic)
             return wanted.items() <= now.items() and now["segment.bytes"] == "1073741824"
 
-        await until(seen, "what is set, and that the rest is not")
+        await eventually_async(seen, "what is set, and that the rest is not")
         error = for_code(await altered(client, topic, {"cleanup.policy": "burn"}))
         same(InvalidConfigurationError, error, "bad value")
         node_id = (await client.describe_cluster())["brokers"][0]["node_id"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
@@ -46,6 +45,7 @@ from tests.interop.clients.stops import (
     print_read,
     same,
 )
+from tests.support.waiting import attempts, eventually
 
 LATEST, EARLIEST, OF_MAX_TIMESTAMP = -1, -2, -3
 
@@ -75,21 +75,12 @@ def fails(error: type[Exception], what: str) -> Iterator[None]:
     raise AssertionError(what)
 
 
-def until(holds: Callable[[], bool], what: str) -> None:
-    """Metadata reaches clients in time, not at once."""
-    deadline = time.monotonic() + SECONDS
-    while not holds():
-        if time.monotonic() > deadline:
-            raise AssertionError(what)
-        time.sleep(0.02)
-
-
 def create(client: Any, topic: str, partitions: int = 1, **configs: str) -> None:
     """Create a topic and wait for its leaders."""
     named = {name.replace("_", "."): value for name, value in configs.items()}
     about = {"num_partitions": partitions, "replication_factor": 1, "configs": named}
     client.create_topics({topic: about})
-    until(lambda: leaders(client, topic) == list(range(partitions)), f"leaders of {topic}")
+    eventually(lambda: leaders(client, topic) == list(range(partitions)), f"leaders of {topic}")
 
 
 def leaders(client: Any, topic: str) -> list[int]:
@@ -119,11 +110,10 @@ def send(client: Any, topic: str, records: list[Record]) -> list[int]:
 def read(client: Any, count: int) -> dict[str, list[tuple[int, Record]]]:
     """So many records from where the consumer stands, by topic."""
     found: dict[str, list[tuple[int, Record]]] = {at.topic: [] for at in client.assignment()}
-    deadline = time.monotonic() + SECONDS
     missing = count
-    while missing > 0:
-        if time.monotonic() > deadline:
-            raise AssertionError(f"{missing} of {count} records are missing")
+    for _ in attempts(f"{count} records", pause=0):
+        if missing <= 0:
+            break
         for at, some in client.poll(timeout_ms=500).items():
             for one in some:
                 record = Record(one.key, one.value, list(one.headers), one.timestamp)
@@ -149,13 +139,13 @@ def topics(address: str) -> None:
         with fails(InvalidTopicError, "bad name"):
             create(client, "bad name")
         client.create_partitions({topic: 5})
-        until(lambda: leaders(client, topic) == list(range(5)), "five partitions")
+        eventually(lambda: leaders(client, topic) == list(range(5)), "five partitions")
         with fails(InvalidPartitionsError, "fewer partitions"):
             client.create_partitions({topic: 3})
         topic_id = UUID(client.describe_topics([topic])[0]["topic_id"])
         same(topic, client.describe_topics([topic_id])[0]["name"], "name by id")
         client.delete_topics([topic])
-        until(lambda: topic not in client.list_topics(), "the topic is gone")
+        eventually(lambda: topic not in client.list_topics(), "the topic is gone")
         with fails(UnknownTopicOrPartitionError, "deleted twice"):
             client.delete_topics([topic])
 
@@ -177,15 +167,15 @@ def configs(address: str) -> None:
 
         same("2000000", described()["segment.bytes"], "segment.bytes")
         same("OK", alter({"max.message.bytes": "3000"}, incremental=False), "all at once")
-        until(lambda: described()["max.message.bytes"] == "3000", "max.message.bytes")
+        eventually(lambda: described()["max.message.bytes"] == "3000", "max.message.bytes")
         same("2000000", described()["segment.bytes"], "what the client sends again")
         for operation, policy in (("APPEND", "delete,compact"), ("SUBTRACT", "compact")):
             value = "compact" if operation == "APPEND" else "delete"
             change = {"cleanup.policy": (AlterConfigOp[operation], value)}
             same("OK", alter(change, incremental=True), operation)
-            until(lambda policy=policy: described()["cleanup.policy"] == policy, policy)  # type: ignore[misc]
+            eventually(lambda policy=policy: described()["cleanup.policy"] == policy, policy)  # type: ignore[misc]
         client.reset_configs([ConfigResource("TOPIC", topic, ["segment.bytes"])])
-        until(lambda: described()["segment.bytes"] == "1073741824", "reset")
+        eventually(lambda: described()["segment.bytes"] == "1073741824", "reset")
         said = alter({"cleanup.policy": "burn"}, incremental=True)
         same(
             True, InvalidConfigurationError.__name__ in said, f"refusal of a bad value, not {said}"

@@ -9,8 +9,8 @@ from barnabas.connect.change_events import is_unavailable
 from barnabas.connect.config import parsed
 from barnabas.connect.converters.json_ import JsonConverter
 from barnabas.connect.testing import SourceHarness
-from tests.connect.workers import eventually
 from tests.interop.kafka import HOST
+from tests.support.waiting import eventually
 
 KEYS = JsonConverter(parsed(JsonConverter.settings, {}), "key")
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import sqlalchemy as sa
 
 from tests.connect.connectors.sql_checks import sql
-from tests.connect.workers import eventually, unique
+from tests.connect.workers import unique
 from tests.interop.fixtures import absent
 from tests.interop.kafka import HOST, _family, free_port
+from tests.support.waiting import eventually
 
 USER = "nobody" if os.getuid() == 0 else None
 """Neither server runs as root."""

@@ -5,9 +5,10 @@ import sys
 from pathlib import Path
 
 from barnabas.connect.rest.client import Unreachable
-from tests.connect.workers import RestApi, distributed, eventually
+from tests.connect.workers import RestApi, distributed
 from tests.interop.kafka import HOST, connect_command, free_port
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 JAVA_CONNECTORS = REPOSITORY / ".cache" / "connect" / "libs"
 STRING = "org.apache.kafka.connect.storage.StringConverter"
@@ -49,7 +50,7 @@ class WorkerProcess(RestApi):
             return False
 
     def ready(self):
-        eventually(lambda: self.answers("/health"), 200)
+        eventually(lambda: self.answers("/health"))
         return self
 
     def stop(self):

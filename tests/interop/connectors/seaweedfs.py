@@ -3,9 +3,9 @@
 import contextlib
 import json
 
-from tests.connect.workers import eventually
 from tests.interop.connectors.installed import installed, running
 from tests.interop.kafka import free_port
+from tests.support.waiting import eventually
 
 KEY, SECRET = "test-key", "test-secret"
 

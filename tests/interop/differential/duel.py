@@ -14,6 +14,7 @@ from tests.interop.differential.sent import Case, numbered
 from tests.interop.differential.sides import NOTHING, Plain, Side, error_codes
 from tests.interop.kafka import Node
 from tests.server.hostile.target import Client
+from tests.support.waiting import attempts, eventually
 
 READS = {1, 2, 3, 9, 10, 15, 16, 18, 23, 32, 35, 46, 48, 50, 55, 60, 61, 65, 66, 69, 74, 75}
 """APIs that may be asked again: what was changed a moment ago may take a moment to be seen."""
@@ -23,7 +24,6 @@ DECIDES = CHANGES_TOPICS | {3, 33, 43, 44, 45, 49, 57, 64, 94}
 """APIs behind which the metadata log may be longer."""
 
 SETTLE_SECONDS = 3.0
-SETTLED_SECONDS = 60.0
 UNKNOWN_ID = ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
 MARKER = "marker"
 
@@ -81,14 +81,7 @@ class Duel:
 
     def compare(self, case: Case) -> Plain:
         """Ask both; remember every difference. Returns Kafka's answer."""
-        deadline = time.monotonic() + SETTLE_SECONDS
-        while True:
-            theirs, ours = (side.ask(case) for side in self.sides)
-            if theirs == ours or case.key not in READS or time.monotonic() > deadline:
-                break
-            if self._known(case, theirs, ours):
-                break
-            time.sleep(0.05)
+        theirs, ours = self._ask_until_equal(case)
         self.asked += 1
         self.judge(case, theirs, ours)
         resigned = ErrorCode.UNKNOWN_SERVER_ERROR in error_codes(theirs)
@@ -156,6 +149,18 @@ class Duel:
             return False
         return paths <= {found.path for found in self.found if found.api == API[case.key].name}
 
+    def _ask_until_equal(self, case: Case) -> tuple[Plain, Plain]:
+        """Repeat a read that differs, in case Kafka's broker lags. The caller judges the last pair."""
+        tries = attempts("equal responses", seconds=SETTLE_SECONDS)
+        while True:
+            theirs, ours = (side.ask(case) for side in self.sides)
+            if theirs == ours or case.key not in READS or self._known(case, theirs, ours):
+                return theirs, ours
+            try:
+                next(tries)
+            except AssertionError:
+                return theirs, ours
+
     def settle(self) -> None:
         """Wait until both brokers have seen what was decided: twice a later change of a config."""
         for _ in range(2):
@@ -167,12 +172,9 @@ class Duel:
             for side in self.sides:
                 mark = Case("mark", 44, 1, {"resources": [resource]})
                 look = Case("look", 32, 4, {"resources": [wanted]})
-                deadline = time.monotonic() + SETTLED_SECONDS
                 # Some requests make Kafka's controller give up, and elect itself anew.
-                while any(error_codes(side.ask(mark))):
-                    assert time.monotonic() < deadline, "nothing can be changed any more"
-                while f"'{value}'" not in repr(side.ask(look)):
-                    assert time.monotonic() < deadline, "a change is not seen"
+                eventually(lambda: not any(error_codes(side.ask(mark))), "a controller")  # noqa: B023
+                eventually(lambda: f"'{value}'" in repr(side.ask(look)), "the change")  # noqa: B023
 
     def coordinate(self) -> None:
         """Have both make the topic of committed offsets, and wait until groups are served."""
@@ -185,12 +187,10 @@ class Duel:
             self.compare_once(replace(case, label="before its topic is there", valid=True))
         asked = (find, place, fetch, describe)
         for side in self.sides:
-            deadline = time.monotonic() + SETTLED_SECONDS
-            while {*error_codes([side.ask(case) for case in asked])} - {0, UNKNOWN_ID}:
-                assert time.monotonic() < deadline, "no coordinator"
-                time.sleep(0.05)
-            while any(error_codes(side.ask(produce))):
-                assert time.monotonic() < deadline, "no producer ids"
+            for _ in attempts("the coordinators"):
+                if {*error_codes([side.ask(case) for case in asked])} <= {0, UNKNOWN_ID}:
+                    break
+            eventually(lambda side=side: not any(error_codes(side.ask(produce))), "producer ids")
         self.settle()
 
     def close(self) -> None:

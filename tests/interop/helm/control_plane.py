@@ -17,8 +17,8 @@ from pathlib import Path
 from barnabas.host.credentials.certificates import issue, make_authority
 from tests.interop.fixtures import absent
 from tests.interop.helm.chart import HOME, Manifest
-from tests.support.clusters import eventually
 from tests.support.ports import free_port
+from tests.support.waiting import eventually
 
 HOST = "127.0.0.1"
 PACKAGES = ("kubernetes-server=1.34.3", "etcd=3.4.16")

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from barnabas.host.credentials.certificates import issue, make_authority
 from tests.interop.helm.chart import DOMAIN, Manifest, Release
-from tests.support.clusters import PATIENCE_S, eventually
+from tests.support.waiting import PATIENCE_S, eventually
 
 HOST = "127.0.0.1"
 PASSWORD = "a\"b\\c'd;e=f:g #h,$(HOME)%{zone}%41@/ü"

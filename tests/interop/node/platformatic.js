@@ -250,7 +250,7 @@ async function member (address, notes) {
     groupId: group,
     sessionTimeout,
     heartbeatInterval,
-    rebalanceTimeout: 10_000,
+    rebalanceTimeout: Math.max(10_000, sessionTimeout),
     maxWaitTime: 50,
     retries: 200, // while the coordinator loads
     retryDelay: 100,

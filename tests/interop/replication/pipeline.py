@@ -15,7 +15,6 @@ import time
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from barnabas.admin import NewTopic
-from barnabas.sync import Admin
 from barnabas.testing.checkers import check_events, check_transformed
 from barnabas.testing.checkers.events import (
     Acked,
@@ -31,11 +30,12 @@ from tests.interop.kafka import java_command
 from tests.interop.members import HEARTBEAT_MS, Member, keep_history
 from tests.interop.programs import NAMED, SMALL_HEAP
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, attempts
 
 SOURCE, SINK, GROUP = "source", "sink", "loops"
 PARTITIONS = 6
 SESSION_MS = 6_000
-PATIENCE_SECONDS = 180.0
 HANG_SECONDS = 25.0
 """Longer than any time-out that the loop gives a call."""
 READER = {
@@ -67,10 +67,8 @@ class Pipeline:
         self._reader = threading.Thread(target=self._follow_sink, daemon=True)
 
     def __enter__(self):
-        with Admin(bootstrap_servers=self.node.address) as admin:
-            admin.create_topics(
-                NewTopic(name, PARTITIONS, 3, self._topic_configs) for name in (SOURCE, SINK)
-            )
+        topics = [NewTopic(name, PARTITIONS, 3, self._topic_configs) for name in (SOURCE, SINK)]
+        create_topics(self.node.address, topics)
         self.node.in_sync([SOURCE, SINK])
         self._reader.start()
         self._loads = [Member(self, f"load-{name}", self._load(name)) for name in self._clients]
@@ -145,8 +143,8 @@ class Pipeline:
         self.note(Lost(loop.name, now(), GROUP, tuple(sorted(given))))
 
     def run_for(self, seconds):
-        deadline = time.monotonic() + seconds
-        self._wait("time to pass", lambda: time.monotonic() >= deadline)
+        began = time.monotonic()
+        self._wait("time to pass", lambda: time.monotonic() - began >= seconds)
 
     def every_client_works(self):
         """Wait until each client has had a record acknowledged and a transaction committed."""
@@ -173,12 +171,14 @@ class Pipeline:
         self._wait("writes to every partition", done)
 
     def _wait(self, what, holds):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not holds():
+        def state():
             said = "\n".join(loop.said() for loop in self._loops.values() if loop is not None)
-            assert time.monotonic() < deadline, f"waited for {what}\n{said}\n{self.node.log_tail()}"
+            return f"{what}\n{said}\n{self.node.log_tail()}"
+
+        for _ in attempts(state, pause=0.1):
+            if holds():
+                return
             self.keep_running()
-            time.sleep(0.1)
 
     def finish(self):
         """End the load, wait for every output, and check the history."""
@@ -192,7 +192,7 @@ class Pipeline:
         for loop in self._loops.values():
             loop.go()
         for loop in self._loops.values():
-            if loop.process.wait(PATIENCE_SECONDS):
+            if loop.process.wait(PATIENCE_S):
                 self._bury(loop)
             loop.close()
         self._over.set()
@@ -230,9 +230,9 @@ class Pipeline:
     def _read_all(self, topic):
         consumer = self._consumer(topic, **{"enable.partition.eof": True})
         values, ended = [[] for _ in range(PARTITIONS)], set()
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while len(ended) < PARTITIONS:
-            assert time.monotonic() < deadline, f"the end of {topic} was not reached"
+        for _ in attempts(f"the end of {topic}", pause=0):
+            if len(ended) == PARTITIONS:
+                break
             for message in consumer.consume(5_000, 0.1):
                 if message.error() is None:
                     values[message.partition()].append(self._consumed("last-reader", message))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
-import time
 from pathlib import Path
 
 from barnabas.client.errors import ClientError
@@ -27,6 +26,7 @@ from tests.interop.kafka import (
     java_tool,
     run,
 )
+from tests.support.waiting import attempts
 
 BARNABAS = str(Path(sys.executable).with_name("barnabas"))
 REPLICATED = {
@@ -132,8 +132,7 @@ class ProcessCluster:
 
     def until(self, what, holds, seconds=START_SECONDS):
         """Wait until `holds(admin)` is true, and return that."""
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
+        for _ in attempts(lambda: f"{what}\n{self.log_tail()}", seconds=seconds):
             self.check_running()
             running = ",".join(node.address for node in self.nodes if node.process)
             with (
@@ -145,9 +144,8 @@ class ProcessCluster:
                 ) as admin,
             ):
                 if found := holds(admin):
-                    return found
-            time.sleep(0.05)
-        raise ToolError(f"waited {seconds} s for {what}\n{self.log_tail()}")
+                    break
+        return found
 
     def partitions(self, admin, topics=None):
         """The descriptions of all partitions of `topics`, or of all topics."""

@@ -17,13 +17,14 @@ from confluent_kafka.admin import (
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
-    NewTopic,
     OffsetSpec,
     ResourceType,
 )
 
+from barnabas.admin import NewTopic
 from tests.interop.kafka import java_tool
-from tests.support.clusters import PATIENCE_S, eventually
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, eventually
 
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
@@ -42,14 +43,9 @@ def create(
     address: str, name: str, configs: dict[str, str], partitions: int = 1, replicas: int = 1
 ) -> None:
     """A topic, its dead letter topic, and a group of its name that starts at the beginning."""
-    admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
     enabled = {"errors.deadletterqueue.group.enable": "true"}
-    topics = [
-        NewTopic(name, partitions, replicas),
-        NewTopic(f"dlq.{name}", 1, replicas, config=enabled),
-    ]
-    for made in admin.create_topics(topics).values():
-        made.result(PATIENCE_S)
+    topics = [NewTopic(name, partitions, replicas), NewTopic(f"dlq.{name}", 1, replicas, enabled)]
+    create_topics(address, topics)
     configure(address, name, {"errors.deadletterqueue.topic.name": f"dlq.{name}", **configs})
 
 

@@ -8,15 +8,15 @@ import json
 import logging
 import signal
 import socket
-import time
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 
 from tests.interop.fixtures import absent
-from tests.interop.kafka import HOST, START_SECONDS, Node, ToolError, free_port
+from tests.interop.kafka import HOST, START_SECONDS, Node, free_port
 from tests.interop.replication.processes import BARNABAS, REPLICATED, ClusterNode, ProcessCluster
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 HOME = REPOSITORY / ".cache" / "zookeeper"
 JAVA = ["java", "-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
@@ -110,11 +110,10 @@ class Ensemble:
         self.wait()
 
     def wait(self):
-        deadline = time.monotonic() + START_SECONDS
-        while not all(server.mode for server in self.servers):
-            if time.monotonic() > deadline:
-                raise ToolError(f"ZooKeeper does not serve:\n{self.servers[0].log_tail()}")
-            time.sleep(0.05)
+        eventually(
+            lambda: all(server.mode for server in self.servers),
+            lambda: f"ZooKeeper:\n{self.servers[0].log_tail()}",
+        )
 
     def kill(self):
         for server in self.servers:

@@ -7,8 +7,8 @@ from barnabas.host.credentials.certificates import issue, make_authority
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL
-from tests.connect.workers import eventually
 from tests.metrics.scraping import get
+from tests.support.waiting import eventually
 
 ON = {"barnabas.metrics.listener": "127.0.0.1:0"}
 

@@ -4,8 +4,8 @@ from barnabas.host.credentials.certificates import expiries, issue, make_authori
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL
-from tests.connect.workers import eventually
 from tests.project.alerts.node import ON, scrape, with_tls
+from tests.support.waiting import eventually
 
 OFFSET = "kafka_consumergroup_current_offset"
 OPEN = "barnabas_open_transaction_offset"

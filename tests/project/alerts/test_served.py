@@ -11,10 +11,11 @@ from barnabas.registry.server import RegistryThread
 from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Producer
 from tests.backup.support import backup
-from tests.connect.workers import Counter, LocalWorker, eventually
+from tests.connect.workers import Counter, LocalWorker
 from tests.metrics.scraping import get
 from tests.project.alerts.files import RULES, TARGET_LABELS, TARGETS, load, problems, selectors
 from tests.project.alerts.node import busy_node, series
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="some metrics come from /proc")
 

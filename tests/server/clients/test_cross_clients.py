@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.interop.fixtures import WAIT_SECONDS
+from barnabas.admin import NewTopic
 from tests.interop.kafka import Node, java_tool
 from tests.interop.programs import PROGRAMS
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.interop
 
@@ -78,7 +79,7 @@ def write_with_kcat(kcat: str, node: Node, topic: str, codec: str) -> None:
         [*command, "-K", ":", "-Z", "-H", "twice=a", "-H", "twice=ü"],
         input=lines.encode(),
         check=True,
-        timeout=WAIT_SECONDS,
+        timeout=PATIENCE_S,
     )
 
 
@@ -106,7 +107,7 @@ def write_with_librdkafka(
             headers=[(name, _raw(value)) for name, value in record["headers"]],
             timestamp=record["timestamp"],
         )
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def _raw(text: str | None) -> bytes | None:
@@ -119,7 +120,7 @@ def read_with_librdkafka(node: Node, topics: dict[str, int]) -> Seen:
     consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in topics])
     found: Seen = {topic: [] for topic in topics}
     while any(len(found[topic]) < count for topic, count in topics.items()):
-        message = consumer.poll(WAIT_SECONDS)
+        message = consumer.poll(PATIENCE_S)
         assert message is not None, {topic: len(records) for topic, records in found.items()}
         assert message.error() is None, message.error()
         found[message.topic()].append(
@@ -158,11 +159,8 @@ def write(writer: str, node: Node, kcat: str) -> dict[str, list[dict[str, Any]]]
 def written(each_node: Node, kcat: str, java: object) -> Seen:
     """All topics of all clients, and what each was told to write."""
     del java
-    admin = AdminClient({"bootstrap.servers": each_node.address})
     names = [f"{writer}-{codec}" for writer in WRITERS for codec in codecs_of(writer)]
-    new = [NewTopic(name, 1, 1, config={"retention.ms": "-1"}) for name in names]
-    for done in admin.create_topics(new).values():
-        done.result(WAIT_SECONDS)
+    create_topics(each_node.address, [NewTopic(n, 1, 1, {"retention.ms": "-1"}) for n in names])
     told: Seen = {}
     for writer in WRITERS:
         told |= write(writer, each_node, kcat)
@@ -208,7 +206,7 @@ def test_kcat_reads_what_every_client_writes(each_node: Node, written: Seen, kca
             [*command, "-t", topic, "-p", "0", "-o", "beginning", "-f", form],
             capture_output=True,
             check=True,
-            timeout=WAIT_SECONDS,
+            timeout=PATIENCE_S,
         ).stdout
         assert printed == b"".join(_as_kcat_prints(record) for record in records), topic
 

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node
 from tests.server.clients.tools import tool
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -27,7 +28,7 @@ def fill(node: Node, topic: str, records: int = RECORDS) -> None:
         for number in range(records):
             stamp = 1_700_000_000_000 + 1000 * number
             producer.produce(topic, f"v{number}", partition=partition, timestamp=stamp)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def consumer(node: Node, group: str, protocol: str = "classic") -> Consumer:
@@ -168,7 +169,7 @@ def test_consumer_group_command_resets_offsets(
     both = [TopicPartition(topic, each) for each in range(PARTITIONS)]
     done = groups(node, *asked, "--execute")
     assert offsets(done, "NEW-OFFSET") == dict.fromkeys(range(PARTITIONS), str(new))
-    assert {each.offset for each in simple.committed(both, WAIT_SECONDS)} == {new}
+    assert {each.offset for each in simple.committed(both, PATIENCE_S)} == {new}
     simple.close()
 
 
@@ -184,7 +185,7 @@ def test_consumer_group_command_changes_nothing_in_a_dry_run(
     assert offsets(dry, "NEW-OFFSET") == dict.fromkeys(range(PARTITIONS), "0")
     simple = consumer(node, group)
     both = [TopicPartition(topic, each) for each in range(PARTITIONS)]
-    assert {each.offset for each in simple.committed(both, WAIT_SECONDS)} == {COMMITTED}
+    assert {each.offset for each in simple.committed(both, PATIENCE_S)} == {COMMITTED}
     simple.close()
 
 
@@ -263,7 +264,7 @@ def test_streams_resetter(node: Node, make_topic: MakeTopic) -> None:
     tool("StreamsResetter", node, *asked, "--force")
     simple = consumer(node, application)
     both = [TopicPartition(topic, each) for each in range(PARTITIONS)]
-    assert {each.offset for each in simple.committed(both, WAIT_SECONDS)} == {0}
+    assert {each.offset for each in simple.committed(both, PATIENCE_S)} == {0}
     simple.close()
     assert internal not in tool("TopicCommand", node, "--list").stdout.split()
 

@@ -11,10 +11,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.interop.kafka import run
 from tests.support.node import Node as E2eNode
 from tests.support.node import Shell
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.interop
-
-WAIT_SECONDS = 30.0
 
 
 @pytest.fixture
@@ -36,10 +35,10 @@ def test_kcat(kcat: str, node: E2eNode) -> None:
 def test_confluent_kafka(node: E2eNode) -> None:
     producer = Producer({"bootstrap.servers": node.address})
     producer.produce("t", b"value", b"key")
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
     consumer = Consumer({"bootstrap.servers": node.address, "group.id": "unused"})
     consumer.assign([TopicPartition("t", 0, 0)])
-    message = consumer.poll(WAIT_SECONDS)
+    message = consumer.poll(PATIENCE_S)
     assert message is not None
     assert (message.error(), message.key(), message.value()) == (None, b"key", b"value")
     consumer.close()

@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -17,18 +16,18 @@ import pytest
 
 from barnabas.wire.messages.describe_groups_request import DescribeGroupsRequest
 from barnabas.wire.messages.describe_groups_response import DescribedGroup, DescribeGroupsResponse
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic, absent
+from tests.interop.fixtures import MakeTopic, absent
 from tests.interop.kafka import HOST, PREVIOUS_LIBS, Node, connect_command, free_port
 from tests.interop.members import QUICK_GROUPS
 from tests.interop.programs import SMALL_HEAP
 from tests.interop.seen import ask
 from tests.server.hostile.target import Client
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.interop
 
 FILES = "org.apache.kafka.connect.file.FileStream"
 LINES = 200
-PATIENCE_SECONDS = 5 * WAIT_SECONDS
 """Two workers that start take long on a busy machine."""
 
 
@@ -87,7 +86,7 @@ class Worker:
             method="GET" if body is None else "PUT",
         )
         try:
-            with urllib.request.urlopen(asked, timeout=WAIT_SECONDS) as answer:
+            with urllib.request.urlopen(asked, timeout=PATIENCE_S) as answer:
                 return json.load(answer)
         except (urllib.error.URLError, ConnectionError):
             assert self.process.poll() is None, self.said()
@@ -113,14 +112,6 @@ def working(node: Node, group: str, directory: Path) -> Iterator[Worker]:
     finally:
         worker.kill()
         worker.log.close()
-
-
-def until(holds: Callable[[], object], worker: Worker) -> None:
-    """Wait for something that Connect does."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, worker.said()
-        time.sleep(0.1)
 
 
 def described(node: Node, group: str) -> DescribedGroup:
@@ -160,7 +151,7 @@ def test_a_worker_takes_over_what_another_one_did(
     with ExitStack() as stack:
         workers = [stack.enter_context(working(node, group, tmp_path)) for _ in range(2)]
         one = workers[0]
-        until(lambda: len(described(node, group).members) == 2, one)
+        eventually(lambda: len(described(node, group).members) == 2, one.said)
         about = described(node, group)
         assert about.protocol_type == "connect"
         for name, config in (
@@ -169,18 +160,18 @@ def test_a_worker_takes_over_what_another_one_did(
         ):
             file = source if name == "source" else sink
             wanted = {**config, "name": name, "file": str(file), "tasks.max": "1"}
-            until(lambda: one.ask(f"connectors/{name}/config", wanted), one)  # noqa: B023
+            eventually(lambda: one.ask(f"connectors/{name}/config", wanted), one.said)  # noqa: B023
         each_has_one = {worker.at for worker in workers}
-        until(lambda: set(running(one, names).values()) == each_has_one, one)
+        eventually(lambda: set(running(one, names).values()) == each_has_one, one.said)
         tasks = running(one, names)
         say(0)
-        until(lambda: len(heard()) == LINES, one)
+        eventually(lambda: len(heard()) == LINES, one.said)
 
         dead = next(worker for worker in workers if worker.at == tasks["source"])
         left = next(worker for worker in workers if worker is not dead)
         dead.kill()
         say(LINES)
-        until(lambda: len(heard()) == 2 * LINES, left)
+        eventually(lambda: len(heard()) == 2 * LINES, left.said)
         assert heard() == [f"line {number}" for number in range(2 * LINES)]
-        until(lambda: running(left, names) == dict.fromkeys(names, left.at), left)
+        eventually(lambda: running(left, names) == dict.fromkeys(names, left.at), left.said)
         assert len(described(node, group).members) == 1

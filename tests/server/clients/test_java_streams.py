@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node, java_command
 from tests.interop.members import QUICK_GROUPS
 from tests.interop.programs import SMALL_HEAP
 from tests.server.clients.word_count import LINES, PARTITIONS, Counts, say
+from tests.support.sets import in_soak
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -42,14 +44,14 @@ def counting(
     try:
         yield process
         process.stdin.close()
-        process.wait(WAIT_SECONDS)
+        process.wait(PATIENCE_S)
     finally:
         process.kill()
         process.wait()
         log.close()
 
 
-@pytest.mark.parametrize("guarantee", ["at_least_once", "exactly_once_v2"])
+@pytest.mark.parametrize("guarantee", [*in_soak("at_least_once"), "exactly_once_v2"])
 def test_a_word_count(
     node: Node, make_topic: MakeTopic, tmp_path: Path, seed: int, guarantee: str
 ) -> None:

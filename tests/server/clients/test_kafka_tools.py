@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node, java_command, java_tool, run, target_class
 from tests.server.clients.tools import TOOLS, tool
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -67,7 +69,7 @@ def test_config_command_on_topics(node: Node, make_topic: MakeTopic) -> None:
 
 
 def test_config_command_on_brokers(node: Node, admin: AdminClient) -> None:
-    broker = str(next(iter(admin.list_topics(timeout=WAIT_SECONDS).brokers)))
+    broker = str(next(iter(admin.list_topics(timeout=PATIENCE_S).brokers)))
     one = ("--entity-type", "brokers", "--entity-name", broker)
     every = ("--entity-type", "brokers", "--entity-default")
     tool("ConfigCommand", node, "--alter", *every, "--add-config", "log.retention.ms=777777777")
@@ -91,7 +93,7 @@ def test_config_command_on_brokers(node: Node, admin: AdminClient) -> None:
 
 
 def test_config_command_on_loggers(node: Node, admin: AdminClient) -> None:
-    broker = str(next(iter(admin.list_topics(timeout=WAIT_SECONDS).brokers)))
+    broker = str(next(iter(admin.list_topics(timeout=PATIENCE_S).brokers)))
     loggers = ("--entity-type", "broker-loggers", "--entity-name", broker)
     for level in ("ERROR", "INFO"):
         tool("ConfigCommand", node, "--alter", *loggers, "--add-config", f"root={level}")
@@ -250,14 +252,12 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
     node = target_class()(tmp_path_factory.mktemp("written"), settings)
     with node:
         where = {"bootstrap.servers": node.address, "log_level": 0}
-        admin = AdminClient(where)
-        new = NewTopic("dumped", 1, 1, config={"segment.bytes": "1048576"})
-        admin.create_topics([new])["dumped"].result(WAIT_SECONDS)
+        create_topic(node.address, "dumped", configs={"segment.bytes": "1048576"})
         producer = Producer({**where, "enable.idempotence": True})
         for number in range(EVENTS):
             producer.produce("dumped", key=b"%d" % number, value=b"v" * 90)
             if number % ROUND == ROUND - 1:
-                assert producer.flush(WAIT_SECONDS) == 0
+                assert producer.flush(PATIENCE_S) == 0
     return node.data
 
 

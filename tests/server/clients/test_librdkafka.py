@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 
 import pytest
 from confluent_kafka import (
@@ -29,8 +28,9 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node
+from tests.support.waiting import PATIENCE_S, attempts, eventually
 
 pytestmark = pytest.mark.interop
 
@@ -72,15 +72,14 @@ def send(client: Producer, topic: str, count: int, partition: int = 0) -> list[i
             timestamp=FIRST_TIMESTAMP + number,
             on_delivery=delivered,
         )
-    assert client.flush(WAIT_SECONDS) == 0
+    assert client.flush(PATIENCE_S) == 0
     return offsets
 
 
 def read_to_end(client: Consumer) -> list[Message]:
     """All messages up to the end of the one assigned partition."""
     found: list[Message] = []
-    deadline = time.monotonic() + WAIT_SECONDS
-    while time.monotonic() < deadline:
+    for _ in attempts("the end of the partition", pause=0):
         for message in client.consume(1000, timeout=0.05):
             error = message.error()
             if error is None:
@@ -89,30 +88,22 @@ def read_to_end(client: Consumer) -> list[Message]:
             if error.code() == KafkaError._PARTITION_EOF:
                 return found
             raise KafkaException(error)
-    raise TimeoutError("no end of partition")
-
-
-def eventually(check: Callable[[], bool], what: str) -> None:
-    """Metadata reaches clients in time, not at once."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not check():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
+    return found
 
 
 def test_create_list_describe_delete(admin: AdminClient) -> None:
     name = "administered"
     new = NewTopic(name, 2, 1, config={"retention.ms": "3600000"})
-    admin.create_topics([new])[name].result(WAIT_SECONDS)
-    eventually(lambda: name in admin.list_topics(timeout=WAIT_SECONDS).topics, "created topic")
-    assert sorted(admin.list_topics(name, timeout=WAIT_SECONDS).topics[name].partitions) == [0, 1]
+    admin.create_topics([new])[name].result(PATIENCE_S)
+    eventually(lambda: name in admin.list_topics(timeout=PATIENCE_S).topics, "created topic")
+    assert sorted(admin.list_topics(name, timeout=PATIENCE_S).topics[name].partitions) == [0, 1]
     with pytest.raises(KafkaException) as again:
-        admin.create_topics([new])[name].result(WAIT_SECONDS)
+        admin.create_topics([new])[name].result(PATIENCE_S)
     assert again.value.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS
-    admin.delete_topics([name])[name].result(WAIT_SECONDS)
-    eventually(lambda: name not in admin.list_topics(timeout=WAIT_SECONDS).topics, "deleted topic")
+    admin.delete_topics([name])[name].result(PATIENCE_S)
+    eventually(lambda: name not in admin.list_topics(timeout=PATIENCE_S).topics, "deleted topic")
     with pytest.raises(KafkaException) as gone:
-        admin.delete_topics([name])[name].result(WAIT_SECONDS)
+        admin.delete_topics([name])[name].result(PATIENCE_S)
     assert gone.value.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART
 
 
@@ -129,27 +120,27 @@ def test_create_list_describe_delete(admin: AdminClient) -> None:
 )
 def test_create_is_refused(admin: AdminClient, new: NewTopic, code: int) -> None:
     with pytest.raises(KafkaException) as refused:
-        admin.create_topics([new])[new.topic].result(WAIT_SECONDS)
+        admin.create_topics([new])[new.topic].result(PATIENCE_S)
     assert refused.value.args[0].code() == code
 
 
 def test_create_validate_only(admin: AdminClient) -> None:
     admin.create_topics([NewTopic("only-checked", 1, 1)], validate_only=True)[
         "only-checked"
-    ].result(WAIT_SECONDS)
-    assert "only-checked" not in admin.list_topics(timeout=WAIT_SECONDS).topics
+    ].result(PATIENCE_S)
+    assert "only-checked" not in admin.list_topics(timeout=PATIENCE_S).topics
 
 
 def test_more_partitions(node: Node, admin: AdminClient, make_topic: MakeTopic) -> None:
     topic = make_topic(1)
-    admin.create_partitions([NewPartitions(topic, 4)])[topic].result(WAIT_SECONDS)
+    admin.create_partitions([NewPartitions(topic, 4)])[topic].result(PATIENCE_S)
     eventually(
-        lambda: len(admin.list_topics(topic, timeout=WAIT_SECONDS).topics[topic].partitions) == 4,
+        lambda: len(admin.list_topics(topic, timeout=PATIENCE_S).topics[topic].partitions) == 4,
         "four partitions",
     )
     assert send(producer(node), topic, 3, partition=3) == [0, 1, 2]
     with pytest.raises(KafkaException) as fewer:
-        admin.create_partitions([NewPartitions(topic, 2)])[topic].result(WAIT_SECONDS)
+        admin.create_partitions([NewPartitions(topic, 2)])[topic].result(PATIENCE_S)
     assert fewer.value.args[0].code() == KafkaError.INVALID_PARTITIONS
 
 
@@ -159,7 +150,7 @@ def test_configs(admin: AdminClient, make_topic: MakeTopic) -> None:
     def described() -> dict[str, ConfigEntry]:
         resource = ConfigResource(ResourceType.TOPIC, topic)
         found: dict[str, ConfigEntry] = admin.describe_configs([resource])[resource].result(
-            WAIT_SECONDS
+            PATIENCE_S
         )
         return found
 
@@ -171,7 +162,7 @@ def test_configs(admin: AdminClient, make_topic: MakeTopic) -> None:
     def change(name: str, value: str, operation: AlterConfigOpType) -> None:
         entry = ConfigEntry(name, value, incremental_operation=operation)
         resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
-        admin.incremental_alter_configs([resource])[resource].result(WAIT_SECONDS)
+        admin.incremental_alter_configs([resource])[resource].result(PATIENCE_S)
 
     change("max.message.bytes", "2000000", AlterConfigOpType.SET)
     eventually(lambda: described()["max.message.bytes"].value == "2000000", "set")
@@ -187,16 +178,16 @@ def test_configs(admin: AdminClient, make_topic: MakeTopic) -> None:
 
 
 def test_broker_configs(node: Node, admin: AdminClient) -> None:
-    broker_id = next(iter(admin.list_topics(timeout=WAIT_SECONDS).brokers))
+    broker_id = next(iter(admin.list_topics(timeout=PATIENCE_S).brokers))
     resource = ConfigResource(ResourceType.BROKER, str(broker_id))
-    found = admin.describe_configs([resource])[resource].result(WAIT_SECONDS)
+    found = admin.describe_configs([resource])[resource].result(PATIENCE_S)
     assert found["log.dirs"].value == str(node.data)
     assert found["log.dirs"].is_read_only
     assert found["num.partitions"].value == "1"
 
 
 def test_cluster(node: Node, admin: AdminClient) -> None:
-    cluster = admin.describe_cluster().result(WAIT_SECONDS)
+    cluster = admin.describe_cluster().result(PATIENCE_S)
     assert [f"{one.host}:{one.port}" for one in cluster.nodes] == [node.address]
     assert cluster.controller.id == cluster.nodes[0].id
     assert len(cluster.cluster_id) == 22
@@ -252,7 +243,7 @@ def test_message_too_large(node: Node, make_topic: MakeTopic) -> None:
     errors: list[KafkaError | None] = []
     client = producer(node)
     client.produce(topic, b"x" * 5000, on_delivery=lambda error, _: errors.append(error))
-    client.flush(WAIT_SECONDS)
+    client.flush(PATIENCE_S)
     assert [error and error.code() for error in errors] == [KafkaError.MSG_SIZE_TOO_LARGE]
 
 
@@ -260,8 +251,8 @@ def test_seek_and_watermarks(node: Node, make_topic: MakeTopic) -> None:
     topic = make_topic(2)
     send(producer(node), topic, 100, partition=1)
     client = consumer(node)
-    assert client.get_watermark_offsets(TopicPartition(topic, 1), timeout=WAIT_SECONDS) == (0, 100)
-    assert client.get_watermark_offsets(TopicPartition(topic, 0), timeout=WAIT_SECONDS) == (0, 0)
+    assert client.get_watermark_offsets(TopicPartition(topic, 1), timeout=PATIENCE_S) == (0, 100)
+    assert client.get_watermark_offsets(TopicPartition(topic, 0), timeout=PATIENCE_S) == (0, 0)
     client.assign([TopicPartition(topic, 1, 90)])
     assert [message.offset() for message in read_to_end(client)] == list(range(90, 100))
     client.seek(TopicPartition(topic, 1, 42))
@@ -293,7 +284,7 @@ def test_offsets_for_times(node: Node, admin: AdminClient, make_topic: MakeTopic
 
     def at(timestamp: int) -> int:
         asked = TopicPartition(topic, 0, timestamp)
-        found: int = client.offsets_for_times([asked], timeout=WAIT_SECONDS)[0].offset
+        found: int = client.offsets_for_times([asked], timeout=PATIENCE_S)[0].offset
         return found
 
     assert at(FIRST_TIMESTAMP - 5) == 0
@@ -307,7 +298,7 @@ def test_offsets_for_times(node: Node, admin: AdminClient, make_topic: MakeTopic
         (OffsetSpec.max_timestamp(), 99),
         (OffsetSpec.for_timestamp(FIRST_TIMESTAMP + 33), 33),
     ]:
-        answer = admin.list_offsets({partition: spec})[partition].result(WAIT_SECONDS)
+        answer = admin.list_offsets({partition: spec})[partition].result(PATIENCE_S)
         assert answer.offset == offset
 
 
@@ -317,7 +308,7 @@ def test_delete_records(node: Node, admin: AdminClient, make_topic: MakeTopic) -
 
     def delete(before: int) -> int:
         asked = TopicPartition(topic, 0, before)
-        done = admin.delete_records([asked])[asked].result(WAIT_SECONDS)
+        done = admin.delete_records([asked])[asked].result(PATIENCE_S)
         watermark: int = done.low_watermark
         return watermark
 
@@ -340,7 +331,7 @@ def test_long_poll_sees_new_events(node: Node, make_topic: MakeTopic) -> None:
     with_producer = producer(node)
     for number in range(5):
         sent = send(with_producer, topic, 1)
-        message = client.poll(WAIT_SECONDS)
+        message = client.poll(PATIENCE_S)
         assert message is not None
         assert (message.error(), message.offset(), sent) == (None, number, [number])
     client.close()
@@ -348,4 +339,4 @@ def test_long_poll_sees_new_events(node: Node, make_topic: MakeTopic) -> None:
 
 def test_auto_creation(node: Node, admin: AdminClient) -> None:
     assert send(producer(node), "made-by-a-producer", 3) == [0, 1, 2]
-    assert "made-by-a-producer" in admin.list_topics(timeout=WAIT_SECONDS).topics
+    assert "made-by-a-producer" in admin.list_topics(timeout=PATIENCE_S).topics

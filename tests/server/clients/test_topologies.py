@@ -16,8 +16,9 @@ import pytest
 
 from tests.interop.fixtures import absent
 from tests.interop.topology import Topology, can_make_namespaces
-from tests.support.node import BARNABAS, DEADLINE_S
+from tests.support.node import BARNABAS
 from tests.support.node import Node as E2eNode
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.interop
 
@@ -87,7 +88,7 @@ class From:
         """What `barnabas doctor` finds from here."""
         command = [*BARNABAS, "doctor", "--bootstrap-server", bootstrap, "-o", "json"]
         done = subprocess.run(
-            [*self._before, *command], capture_output=True, timeout=DEADLINE_S, check=False
+            [*self._before, *command], capture_output=True, timeout=PATIENCE_S, check=False
         )
         findings: list[dict[str, str]] = json.loads(done.stdout)["findings"]
         return findings
@@ -98,7 +99,7 @@ class From:
             input=stdin,
             capture_output=True,
             text=True,
-            timeout=DEADLINE_S,
+            timeout=PATIENCE_S,
             check=True,
         )
 

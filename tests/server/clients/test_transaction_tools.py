@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node, java_tool
 from tests.interop.kafka_view import wait_for_markers
 from tests.server.clients.tools import TOOLS, tool
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -21,10 +22,10 @@ def ongoing(node: Node, make_topic: MakeTopic) -> tuple[str, str, Producer]:
     topic = make_topic(2)
     name = f"open-{topic}"
     producer = Producer({"bootstrap.servers": node.address, "transactional.id": name})
-    producer.init_transactions(WAIT_SECONDS)
+    producer.init_transactions(PATIENCE_S)
     producer.begin_transaction()
     producer.produce(topic, "open", partition=1)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
     return topic, name, producer
 
 
@@ -67,7 +68,7 @@ def test_transactions_command_shows_what_is_open(
     assert seen["CurrentTransactionStartOffset"] == "0"
     assert seen["ProducerId"] == about["ProducerId"]
     assert transactions(node, "find-hanging", *where) == []
-    producer.commit_transaction(WAIT_SECONDS)
+    producer.commit_transaction(PATIENCE_S)
     wait_for_markers(node, name)
     (about,) = transactions(node, "describe", "--transactional-id", name)
     assert about["TransactionState"] == "CompleteCommit"
@@ -80,7 +81,7 @@ def test_transactions_command_aborts(node: Node, ongoing: tuple[str, str, Produc
     topic, _, _ = ongoing
     plain = Producer({"bootstrap.servers": node.address})
     plain.produce(topic, "behind", partition=1)
-    assert plain.flush(WAIT_SECONDS) == 0
+    assert plain.flush(PATIENCE_S) == 0
     where = ("--topic", topic, "--partition", "1")
     tool("TransactionsCommand", node, "abort", *where, "--start-offset", "0")
     (seen,) = transactions(node, "describe-producers", *where)

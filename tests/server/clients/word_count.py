@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import random
-import time
 from collections import Counter
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node
+from tests.support.waiting import PATIENCE_S, attempts
 
 WORDS = [f"word{number}" for number in range(40)]
 LINES = 200
@@ -24,7 +23,7 @@ def say(node: Node, topic: str, chance: random.Random) -> Counter[str]:
         words = chance.choices(WORDS, k=5)
         said.update(words)
         producer.produce(topic, " ".join(words), partition=number % PARTITIONS)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
     return said
 
 
@@ -46,9 +45,9 @@ class Counts:
 
     def until(self, total: int) -> None:
         """Read until so many have come."""
-        deadline = time.monotonic() + 2 * WAIT_SECONDS
-        while sum(map(len, self.found.values())) < total:
-            assert time.monotonic() < deadline, (total, self.found)
+        for _ in attempts(lambda: f"{total} counts: {self.found}", pause=0):
+            if sum(map(len, self.found.values())) >= total:
+                return
             for message in self._reader.consume(1000, 0.1):
                 assert message.error() is None, message.error()
                 word, count = message.key(), message.value()

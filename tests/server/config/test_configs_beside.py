@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from functools import partial
@@ -48,8 +47,8 @@ from barnabas.wire.messages.incremental_alter_configs_response import (
     IncrementalAlterConfigsResponse,
 )
 from tests.interop.kafka import HOST, BarnabasProcess, KafkaProcess, answers, free_port
-from tests.support.node import until
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 Response = TypeVar("Response", bound=Message)
 
@@ -86,7 +85,6 @@ PLACES = frozenset(
 SET, DELETE, APPEND, SUBTRACT = range(4)
 Step = tuple[int, str, str, int, str | None]
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
-WAIT_SECONDS = 60.0
 _marks = itertools.count(45_001)
 
 
@@ -110,7 +108,7 @@ class Asked:
         request = CreateTopicsRequest([CreatableTopic(topic, -1, -1, [], given)], 60_000)
         (answer,) = self.ask(request, CreateTopicsResponse).topics
         assert answer.error_code == 0, answer
-        until(lambda: not self.describe(TOPIC, topic)[0])
+        eventually(lambda: not self.describe(TOPIC, topic)[0])
         found = [
             (c.name, c.value, c.read_only, c.config_source, c.is_sensitive)
             for c in answer.configs or []
@@ -155,7 +153,7 @@ class Asked:
         for _ in range(2):
             mark, key = str(next(_marks)), "consumer.session.timeout.ms"
             assert self.alter(GROUP, "mark", key, SET, mark) == ErrorCode.NONE
-            until(lambda: self.describe(GROUP, "mark", [key])[1][0].value == mark)  # noqa: B023
+            eventually(lambda: self.describe(GROUP, "mark", [key])[1][0].value == mark)  # noqa: B023
 
     def close(self) -> None:
         """End the connection and the loop."""
@@ -180,14 +178,13 @@ class Both:
 
     def same(self, kind: int, name: str, keys: list[str] | None = None) -> ErrorCode:
         """Both describe a resource alike, once Kafka's broker has seen the last step."""
-        deadline = time.monotonic() + WAIT_SECONDS
-        while True:
+
+        def alike() -> list[ErrorCode]:
             mine, theirs = (node.describe(kind, name, keys) for node in (self.ours, self.kafkas))
-            if comparable(mine) == comparable(theirs) or time.monotonic() > deadline:
-                break
-            time.sleep(0.01)
-        assert comparable(mine) == comparable(theirs), (kind, name)
-        return ErrorCode(mine[0])
+            assert comparable(mine) == comparable(theirs), (kind, name)
+            return [ErrorCode(mine[0])]
+
+        return eventually(alike, ignoring=AssertionError)[0]
 
 
 def comparable(
@@ -467,11 +464,9 @@ def test_listeners_come_and_go_alike(both: Both) -> None:
         for step in listener_steps(str(own.value), port):
             codes[-1].append((step[1], ErrorCode(node.alter(BROKER, *step))))
             node.catch_up()
-        until(partial(answers, port))
+        eventually(partial(answers, port))
         assert node.alter(BROKER, "1", LISTENERS, DELETE, None) == ErrorCode.NONE
-        deadline = time.monotonic() + WAIT_SECONDS
-        while answers(port):
-            assert time.monotonic() < deadline
+        eventually(lambda port=port: not answers(port))
     assert codes[0] == codes[1]
 
 

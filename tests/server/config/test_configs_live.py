@@ -7,7 +7,6 @@ not built yet) is not in these steps.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -40,7 +39,7 @@ from barnabas.wire.messages.incremental_alter_configs_request import (
 )
 from tests.interop.kafka import KafkaProcess
 from tests.interop.kafka_configs import ConfigAdmin
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -91,7 +90,9 @@ class Pair:
         answer = self.admin.ask({"create": {"topic": topic, "configs": configs}})
         assert answer["error"] == 0, answer
         self.stored["TOPIC", topic] = configs
-        until(lambda: not self.admin.ask({"describe": {"type": "TOPIC", "name": topic}})["error"])
+        eventually(
+            lambda: not self.admin.ask({"describe": {"type": "TOPIC", "name": topic}})["error"]
+        )
         # The answer to CreateTopics has no types.
         ours = describe.describe_created_topic(self.config, configs)
         theirs = [_theirs(row) for row in answer["entries"]]
@@ -145,10 +146,10 @@ class Pair:
     def compare(self, kind: str, name: str) -> None:
         """Describe on both sides; every entry must be equal, once Kafka has seen the last step."""
         ours = self._describe_ours(kind, name)
-        deadline = time.monotonic() + 60
-        while (theirs := self._describe_theirs(kind, name)) != ours and time.monotonic() < deadline:
-            time.sleep(0.01)
-        assert theirs == ours
+        eventually(
+            lambda: self._describe_theirs(kind, name) == ours,
+            lambda: f"{ours} in place of {self._describe_theirs(kind, name)}",
+        )
 
     def _describe_theirs(self, kind: str, name: str) -> list[describe.Entry]:
         answer = self.admin.ask({"describe": {"type": kind, "name": name}})

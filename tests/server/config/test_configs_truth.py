@@ -7,6 +7,7 @@ import json
 import random
 import subprocess
 import sys
+from collections.abc import Iterable
 from types import ModuleType
 from typing import Any
 
@@ -21,9 +22,12 @@ from barnabas.server.config.values import ConfigError, read, to_text
 from barnabas.wire.errors import KafkaError
 from tests.interop.kafka import REPOSITORY as ROOT
 from tests.interop.kafka import java_tool
-from tests.interop.kafka_configs import ask_jars
+from tests.interop.kafka_configs import Json
+from tests.interop.recording import Recording
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
+RECORDING = Recording("configs", ROOT / "tools/java/ConfigDump.java")
+live = RECORDING.fixture()
 TABLES = {
     "broker": {n: k for n, k in definitions.BROKER.items() if k.dynamic != "D"},
     "broker_dynamic_only": {n: k for n, k in definitions.BROKER.items() if k.dynamic == "D"},
@@ -54,6 +58,17 @@ TEXTS = (
 )
 
 
+def config_dump(verb: str, text: str = "") -> str:
+    """What tools/java/ConfigDump.java prints."""
+    return RECORDING.answer((verb, text), lambda: java_tool("ConfigDump", verb, stdin=text).stdout)
+
+
+def ask_jars(questions: Iterable[Json]) -> list[Json]:
+    """The answers of Kafka's classes to `questions`."""
+    text = "".join(json.dumps(question) + "\n" for question in questions)
+    return [json.loads(line) for line in config_dump("ask", text).splitlines()]
+
+
 def _generator() -> ModuleType:
     spec = importlib.util.spec_from_file_location("generator", ROOT / "tools/generate_configs.py")
     assert spec is not None
@@ -64,7 +79,7 @@ def _generator() -> ModuleType:
 
 
 def test_tables_are_what_the_jars_say() -> None:
-    text = _generator().render(json.loads(java_tool("ConfigDump", "dump").stdout))
+    text = _generator().render(json.loads(config_dump("dump")))
     formatted = subprocess.run(
         [sys.executable, "-m", "ruff", "format", "-q", "--stdin-filename", "definitions.py", "-"],
         input=text,

@@ -22,7 +22,8 @@ from barnabas.admin import (
 from barnabas.sync import Admin
 from barnabas.testing import Broker, Cluster
 from barnabas.wire.errors import ErrorCode
-from tests.support.clusters import Load, barnabas, eventually, partitions_of
+from tests.support.clusters import Load, barnabas, partitions_of
+from tests.support.waiting import eventually
 
 
 def has_retention(admin: Admin, broker: ConfigResource, value: str) -> bool:

@@ -6,7 +6,6 @@ of errors are not compared; every other field of every answer is.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -51,6 +50,8 @@ from barnabas.wire.messages.unregister_broker_request import UnregisterBrokerReq
 from barnabas.wire.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from tests.interop.answers import BROKER, CONTROLLER, Sides, both
 from tests.interop.swap import STATIC, SwapKafka
+from tests.support.topics import wait_for_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(300)]
 
@@ -58,7 +59,6 @@ LISTENERS = (BROKER, CONTROLLER)
 SETTINGS = {"max.request.partition.size.limit": "6"}
 METADATA = "__cluster_metadata"
 TOPICS = {"a": 3, "b.b": 5, "c": 1, "d_d": 4}
-SETTLED_SECONDS = 60.0
 
 
 class StaticKafka(SwapKafka):
@@ -78,7 +78,7 @@ def prepared(directory: Path) -> Iterator[Sides]:
         for side in (running.kafka, running.ours):
             side.ask(CreateTopicsRequest(made, 30_000), 7)
             side.ask(IncrementalAlterConfigsRequest([subscription, group]), 1)
-            side.wait_for_topics(*TOPICS)
+            wait_for_topics(side.node.address, *TOPICS)
         yield running
 
 
@@ -105,21 +105,14 @@ def normal(name: str, value: Any) -> Any:
     return value
 
 
-def eventually(sides: Sides, message: Message, version: int, listener: str = BROKER) -> Any:
-    """As `compare`, but give a broker time to see what its controller has decided."""
-    return once_settled(partial(sides.compare, message, version, listener, normal))
-
-
-def once_settled(compare: Callable[[], Any]) -> Any:
+def once_equal(compare: Callable[[], Any]) -> Any:
     """Repeat a comparison of reads until it holds."""
-    deadline = time.monotonic() + SETTLED_SECONDS
-    while True:
-        try:
-            return compare()
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+    return eventually(lambda: [compare()], ignoring=AssertionError)[0]
+
+
+def compare_settled(sides: Sides, message: Message, version: int, listener: str = BROKER) -> Any:
+    """As `compare`, but give a broker time to see what its controller has decided."""
+    return once_equal(partial(sides.compare, message, version, listener, normal))
 
 
 @pytest.mark.parametrize("listener", LISTENERS)
@@ -207,8 +200,8 @@ def test_reassignments(sides: Sides, version: int, listener: str) -> None:
 
 
 def test_list_config_resources(sides: Sides) -> None:
-    eventually(sides, ListConfigResourcesRequest(), 0)
-    eventually(sides, ListConfigResourcesRequest(), 1)
+    compare_settled(sides, ListConfigResourcesRequest(), 0)
+    compare_settled(sides, ListConfigResourcesRequest(), 1)
     for kinds in ([2], [4], [8], [16], [32], [2, 32], [2, 2], [1], [0], [2, 64], [-1]):
         sides.compare(ListConfigResourcesRequest(kinds), 1, normal=normal)
 
@@ -221,7 +214,7 @@ def test_describe_topic_partitions_page_by_page(sides: Sides) -> None:
             cursor: Cursor | None = None
             for _ in range(30):
                 request = DescribeTopicPartitionsRequest(topics, limit, cursor)
-                answer = eventually(sides, request, 0)
+                answer = compare_settled(sides, request, 0)
                 following = answer["next_cursor"]
                 if following is None:
                     break
@@ -293,9 +286,9 @@ def _update_features(sides: Sides) -> None:
             old = UpdateFeaturesRequest(1000, [FeatureUpdateKey(GROUP, level, allow)])
             sides.compare(old, 0, normal=normal)
     for listener in LISTENERS:
-        once_settled(partial(compare_listings, sides, listener))
+        once_equal(partial(compare_listings, sides, listener))
         for version in (0, 1, 2):
-            once_settled(partial(compare_quorums, sides, version, listener))
+            once_equal(partial(compare_quorums, sides, version, listener))
 
 
 def _unregister_itself(sides: Sides) -> None:
@@ -308,5 +301,5 @@ def _unregister_itself(sides: Sides) -> None:
         sides.compare(ElectLeadersRequest(kind, wanted), 2, normal=normal)
     target = [ReassignableTopic("a", [ReassignablePartition(0, [1])])]
     sides.compare(AlterPartitionReassignmentsRequest(1000, True, target), 1, normal=normal)
-    eventually(sides, DescribeTopicPartitionsRequest([TopicRequest("a")], 9), 0)
-    eventually(sides, ListConfigResourcesRequest(), 1)
+    compare_settled(sides, DescribeTopicPartitionsRequest([TopicRequest("a")], 9), 0)
+    compare_settled(sides, ListConfigResourcesRequest(), 1)

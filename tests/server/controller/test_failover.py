@@ -13,7 +13,8 @@ import pytest
 
 from barnabas.testing import Cluster
 from barnabas.wire.errors import ErrorCode, KafkaError
-from tests.support.clusters import Load, barnabas, eventually
+from tests.support.clusters import Load, barnabas
+from tests.support.waiting import eventually
 
 NEVER = {"broker.session.timeout.ms": 3_600_000}
 """With this, only a refused connection or a controlled shutdown moves a leader."""

@@ -12,12 +12,9 @@ from barnabas.server.config import support
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.testing import Broker, Cluster
 from barnabas.wire.errors import KafkaError
-from tests.support.clusters import (
-    Member,
-    barnabas,
-    eventually,
-)
+from tests.support.clusters import Member, barnabas
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.processes
 

@@ -17,19 +17,22 @@ from barnabas.server.coordinators.groups.record_types import GROUP_RECORDS
 from barnabas.server.coordinators.transactions.record_types import TRANSACTION_RECORDS
 from barnabas.wire.message import Message
 from tests.interop.kafka import java_tool
+from tests.interop.recording import JAVA, Recording
 from tests.server.coordinators.groups.committing import commit
 from tests.server.coordinators.groups.consumer_harness import ConsumerHarness
 from tests.server.coordinators.groups.migration_harness import MigrationHarness
 from tests.server.coordinators.transactions.harness import Harness, Who
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
+RECORDING = Recording("coordinators", JAVA / "CoordinatorTruth.java")
+live = RECORDING.fixture()
 
 
 def truth(asked: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """What Kafka makes of each record."""
     text = "".join(json.dumps(each) + "\n" for each in asked)
-    done = java_tool("CoordinatorTruth", stdin=text)
-    return [json.loads(line) for line in done.stdout.splitlines()]
+    printed = RECORDING.answer(text, lambda: java_tool("CoordinatorTruth", stdin=text).stdout)
+    return [json.loads(line) for line in printed.splitlines()]
 
 
 def sorted_fields(value: Any) -> Any:

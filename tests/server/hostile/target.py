@@ -8,7 +8,7 @@ import socket
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -30,6 +30,7 @@ from barnabas.wire.messages.produce_request import (
 )
 from barnabas.wire.messages.produce_response import PartitionProduceResponse, ProduceResponse
 from tests.interop.kafka import HOST, BarnabasProcess
+from tests.support.waiting import eventually
 
 MEBIBYTE = 1 << 20
 GROWTH_MAX = 32 * MEBIBYTE
@@ -173,12 +174,13 @@ class Target(BarnabasProcess):
         """Wait until no connection is left, and the node has `most` open sockets; how many it has."""
         pattern = re.compile(rf"^\s*\d+: \S+:{self.port:04X} \S+ (?:01|08) ", re.MULTILINE)
         # One that its client has reset is gone for the kernel before the node hears of it.
-        return wait_for(
+        eventually(
             lambda: (
                 not pattern.search(Path("/proc/net/tcp").read_text()) and self.descriptors() <= most
             ),
-            self.descriptors,
+            "the connections of closed clients to close",
         )
+        return self.descriptors()
 
     def new_log(self) -> list[str]:
         """Lines that the node logged since the last call."""
@@ -231,15 +233,6 @@ class Target(BarnabasProcess):
         assert not bad, "\n".join(logged[-40:])
         if lines is not None:
             assert len(logged) <= lines, "\n".join(logged[:40])
-
-
-def wait_for(ready: Callable[[], bool], result: Callable[[], int]) -> int:
-    """Poll until `ready`, at most WAIT_SECONDS."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not ready():
-        assert time.monotonic() < deadline, "the connections of closed clients stay open"
-        time.sleep(0.002)
-    return result()
 
 
 def now_ms() -> int:

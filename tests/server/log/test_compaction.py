@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from barnabas.cli.common.exits import Exit
-from tests.support.node import Node, Shell, until
+from tests.support.node import Node, Shell
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -54,7 +55,7 @@ def test_a_node_compacts_and_goes_on_after_a_stop(tmp_path: Path) -> None:
     node = Node(tmp_path / "data", *OFTEN)
     sh = Shell(node.address)
     fill(sh)
-    until(lambda: cleaned(node.data))
+    eventually(lambda: cleaned(node.data))
     kept = sh("consume", "t")
     assert 10 <= len(kept.splitlines()) < 100
     assert node.stop() == Exit.OK
@@ -68,12 +69,12 @@ def test_the_worker_ends_with_the_node_however_that_ends(tmp_path: Path) -> None
     for number in (signal.SIGTERM, signal.SIGKILL):
         node = Node(tmp_path / f"data-{number}", *SLOWLY)
         fill(Shell(node.address))
-        until(lambda node=node: bool(workers(node)))  # type: ignore[misc]
+        eventually(lambda node=node: bool(workers(node)))  # type: ignore[misc]
         (worker,) = workers(node)
         node.end(number)
-        until(lambda worker=worker: gone(worker))  # type: ignore[misc]
+        eventually(lambda worker=worker: gone(worker))  # type: ignore[misc]
         again = Node(tmp_path / f"data-{number}", *OFTEN)
-        until(lambda again=again: cleaned(again.data))  # type: ignore[misc]
+        eventually(lambda again=again: cleaned(again.data))  # type: ignore[misc]
         found = Shell(again.address)("consume", "t")
         values = found.splitlines()
         assert {value.partition(b"-")[0] for value in values[-10:]} == {b"19"}

@@ -15,20 +15,21 @@ from confluent_kafka.admin import (
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
-    NewTopic,
     ResourceType,
 )
 
+from barnabas.admin import NewTopic
 from barnabas.records.batch import BatchHeader, iter_batches
 from barnabas.records.record import read_records
 from barnabas.server.log.txn_index import decode
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node, java_tool
 from tests.interop.seen import read_all
 from tests.interop.swap import DYNAMIC, Swap
 from tests.interop.swap_files import DAMAGE, DUMP, dump, files_of
 from tests.interop.swap_work import CODECS, FIRST_TIMESTAMP
-from tests.support.node import until
+from tests.support.sets import in_soak
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -71,7 +72,7 @@ def write(node: Node, seed: int) -> None:
                 headers=headers,
                 timestamp=stamp + chance.randrange(-50, 50),
             )
-        assert producer.flush(WAIT_SECONDS) == 0
+        assert producer.flush(PATIENCE_S) == 0
     transactions(node, chance)
 
 
@@ -82,7 +83,7 @@ def transactions(node: Node, chance: random.Random) -> None:
         producer = Producer(
             {"bootstrap.servers": node.address, "transactional.id": name, "linger.ms": 0}
         )
-        producer.init_transactions(WAIT_SECONDS)
+        producer.init_transactions(PATIENCE_S)
         producers.append(producer)
     for at in range(24):
         for producer in producers:
@@ -92,12 +93,12 @@ def transactions(node: Node, chance: random.Random) -> None:
                 key = b"key-%d" % chance.randrange(25)
                 value = None if chance.random() < 0.1 else chance.randbytes(chance.randrange(300))
                 producer.produce(LEDGER, key=key, value=value, partition=0)
-                producer.flush(WAIT_SECONDS)
+                producer.flush(PATIENCE_S)
         for number, producer in enumerate(producers):
             if (at + number) % 3:
-                producer.commit_transaction(WAIT_SECONDS)
+                producer.commit_transaction(PATIENCE_S)
             else:
-                producer.abort_transaction(WAIT_SECONDS)
+                producer.abort_transaction(PATIENCE_S)
 
 
 def alter(node: Node, **configs: str) -> None:
@@ -111,24 +112,24 @@ def alter(node: Node, **configs: str) -> None:
         ]
         resources.append(ConfigResource(ResourceType.TOPIC, topic, incremental_configs=changes))
     for done in admin.incremental_alter_configs(resources).values():
-        done.result(WAIT_SECONDS)
+        done.result(PATIENCE_S)
 
     def shown():
-        found = [done.result(WAIT_SECONDS) for done in admin.describe_configs(resources).values()]
+        found = [done.result(PATIENCE_S) for done in admin.describe_configs(resources).values()]
         return all(own[each.name].value == each.value for own in found for each in changes)
 
-    until(shown)
+    eventually(shown)
 
 
 def compact(node: Node, home: Path) -> None:
     """Ask for compaction, and wait until all but the active segments are clean."""
     alter(node, cleanup_policy="compact")
     wanted = {f"{topic} 0 {bases(home, topic)[-1]}" for topic in TOPICS}
-    deadline = time.monotonic() + WAIT_SECONDS
     checkpoint = home / "data" / "cleaner-offset-checkpoint"
-    while not checkpoint.exists() or not wanted <= set(checkpoint.read_text().splitlines()):
-        assert time.monotonic() < deadline, f"{wanted}\n{node.log_tail()}"
-        time.sleep(0.05)
+    eventually(
+        lambda: checkpoint.exists() and wanted <= set(checkpoint.read_text().splitlines()),
+        lambda: f"{wanted}\n{node.log_tail()}",
+    )
 
 
 def bases(home: Path, topic: str) -> list[int]:
@@ -208,13 +209,11 @@ def check_by_kafkas_tools(home: Path) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_both_keep_the_same(tmp_path: Path) -> None:
+@pytest.mark.parametrize("turns", [1, *in_soak(3)])
+def test_both_keep_the_same(tmp_path: Path, turns: int) -> None:
     theirs = Swap(tmp_path / "theirs", DYNAMIC, {})
     theirs.kafka.start()
-    admin = AdminClient({"bootstrap.servers": theirs.kafka.address})
-    new = [NewTopic(topic, 1, 1, config=SMALL) for topic in TOPICS]
-    for done in admin.create_topics(new).values():
-        done.result(WAIT_SECONDS)
+    create_topics(theirs.kafka.address, [NewTopic(topic, 1, 1, SMALL) for topic in TOPICS])
     write(theirs.kafka, 1)
     before = seen_by(theirs.kafka)
     theirs.end(theirs.kafka, clean=True)
@@ -222,7 +221,7 @@ def test_both_keep_the_same(tmp_path: Path) -> None:
     shutil.copytree(theirs.data, tmp_path / "ours" / "data")
     ours = Swap(tmp_path / "ours", DYNAMIC, {})
     # Each time once: what is seen first in the second round is gone after the third.
-    for turn, horizon in enumerate(("86400000", "1", "1")):
+    for turn, horizon in enumerate(("86400000", "1", "1")[:turns]):
         views = []
         for node, swap in ((theirs.kafka, theirs), (ours.ours, ours)):
             node.start()
@@ -254,4 +253,4 @@ def with_one_segment_more(node: Node) -> None:
             producer.produce(
                 topic, key=b"new-%d" % (at % 50), value=b"n" * 1000, timestamp=FIRST_TIMESTAMP + at
             )
-            producer.flush(WAIT_SECONDS)
+            producer.flush(PATIENCE_S)

@@ -30,8 +30,8 @@ from barnabas.server.metadata.record_types import ConfigRecord
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.kraft.quorum_settings import MetadataLogSettings
 from barnabas.server.metadata_store.kraft.snapshotter import SnapshotSettings
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import KafkaProcess, java_tool
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -70,11 +70,11 @@ def make_changes(address: str) -> None:
         NewTopic("gone", 1, 1),
     ]
     for future in admin.create_topics(topics).values():
-        future.result(WAIT_SECONDS)
+        future.result(PATIENCE_S)
     for future in admin.create_partitions([NewPartitions("beta.x", 4)]).values():
-        future.result(WAIT_SECONDS)
+        future.result(PATIENCE_S)
     for future in admin.delete_topics(["gone"]).values():
-        future.result(WAIT_SECONDS)
+        future.result(PATIENCE_S)
     cluster = ["--entity-type", "brokers", "--entity-default"]
     change = ["--alter", "--add-config", "log.cleaner.threads=2"]
     java_tool(
@@ -127,8 +127,8 @@ def test_a_directory_of_kafka_opens_goes_on_and_goes_back(tmp_path: Path) -> Non
 
     with node:
         admin = AdminClient({"bootstrap.servers": node.address, "log_level": 0})
-        found = admin.list_topics(timeout=WAIT_SECONDS).topics
+        found = admin.list_topics(timeout=PATIENCE_S).topics
         assert {name: len(found[name].partitions) for name in names} == names
         resource = ConfigResource(ResourceType.TOPIC, "alpha")
-        configs = admin.describe_configs([resource])[resource].result(WAIT_SECONDS)
+        configs = admin.describe_configs([resource])[resource].result(PATIENCE_S)
         assert configs["retention.ms"].value == "10199"

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import shutil
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -18,13 +16,13 @@ from barnabas.wire import uuids
 from barnabas.wire.errors import KafkaError
 from tests.interop.kafka import (
     CLUSTER_ID,
-    START_SECONDS,
     Node,
     free_port,
     java_command,
     java_tool,
     run,
 )
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -88,19 +86,19 @@ class Quorum:
         self.topics = set()
 
     def until(self, what, holds):
-        deadline = time.monotonic() + START_SECONDS / 2
-        while time.monotonic() < deadline:
-            if any(m.process is not None and m.process.poll() is not None for m in self.members):
-                break
-            with (
-                contextlib.suppress(ClientError, KafkaError),
-                Admin(bootstrap_servers=self.broker.address, default_api_timeout_ms=3_000) as admin,
-            ):
-                if found := holds(admin):
-                    return found
-            time.sleep(0.1)
-        logs = "\n".join(f"-- {m.name} {m.id}\n{m.log_tail(15)}" for m in self.members)
-        pytest.fail(f"waited in vain for {what}\n{logs}")
+        def state():
+            logs = "\n".join(f"-- {m.name} {m.id}\n{m.log_tail(15)}" for m in self.members)
+            return f"{what}\n{logs}"
+
+        def look():
+            ended = [m for m in self.members if m.process and m.process.poll() is not None]
+            assert not ended, state()
+            with Admin(
+                bootstrap_servers=self.broker.address, default_api_timeout_ms=3_000
+            ) as admin:
+                return holds(admin)
+
+        return eventually(look, state, ignoring=(ClientError, KafkaError), pause=0.1)
 
     def leader(self, *among):
         def found(admin):

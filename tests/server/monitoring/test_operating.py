@@ -15,15 +15,16 @@ from urllib.request import urlopen
 import pytest
 
 from barnabas.cli.common.exits import Exit
-from tests.support.node import BARNABAS, DEADLINE_S, Node, Shell, run, start_arguments, until
+from tests.support.node import BARNABAS, Node, Shell, run, start_arguments
 from tests.support.ports import free_port
+from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
 def ask(address: str, path: str) -> str:
     """The body of a page. Raises `HTTPError`."""
-    with urlopen(f"http://{address}{path}", timeout=DEADLINE_S) as answer:
+    with urlopen(f"http://{address}{path}", timeout=PATIENCE_S) as answer:
         body: bytes = answer.read()
     return body.decode()
 
@@ -161,13 +162,13 @@ def test_a_dump_during_the_stop_does_not_end_the_process(tmp_path: Path) -> None
             assert process.poll() is None
         process.stdin.write(b"\n")
         process.stdin.close()
-        assert process.wait(DEADLINE_S) == Exit.OK
+        assert process.wait(PATIENCE_S) == Exit.OK
     assert (tmp_path / "data" / ".kafka_cleanshutdown").exists()
 
 
 def test_a_service_manager_hears_of_start_and_stop(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
-        channel.settimeout(DEADLINE_S)
+        channel.settimeout(PATIENCE_S)
         channel.bind(str(tmp_path / "notify"))
         process = subprocess.Popen(
             start_arguments(tmp_path / "data"),
@@ -178,7 +179,7 @@ def test_a_service_manager_hears_of_start_and_stop(tmp_path: Path) -> None:
         assert channel.recv(100) == b"READY=1"
         process.terminate()
         assert channel.recv(100) == b"STOPPING=1"
-        assert process.wait(DEADLINE_S) == Exit.OK
+        assert process.wait(PATIENCE_S) == Exit.OK
 
 
 def test_a_node_from_the_variables_of_a_container(tmp_path: Path) -> None:
@@ -217,7 +218,7 @@ def test_a_node_from_the_variables_of_a_container(tmp_path: Path) -> None:
         [topic] = Shell(facts["address"]).json("topics", "describe", "t")
         assert len(topic["partitions"]) == 5
         process.terminate()
-        assert process.wait(DEADLINE_S) == Exit.OK
+        assert process.wait(PATIENCE_S) == Exit.OK
         process.stdout.close()
     log = (tmp_path / "log").read_text()
     assert "nothing here reads KAFKA_HEAP_OPTS" in log
@@ -242,7 +243,7 @@ def test_a_container_about_which_nothing_is_said(tmp_path: Path) -> None:
     for host in ("127.0.0.1", "[::1]"):
         Shell(f"{host}:{port}")("topics", "list")
     process.terminate()
-    assert process.wait(DEADLINE_S) == Exit.OK
+    assert process.wait(PATIENCE_S) == Exit.OK
     process.stdout.close()
 
 
@@ -330,7 +331,7 @@ def test_benchmarks_measure_what_they_did(tmp_path: Path) -> None:
         [topic] = sh.json("topics", "describe", "t", "--offsets")
         return sum(each["end"] for each in topic["partitions"])
 
-    until(lambda: stored() == 2200)  # nobody has waited for the last 100
+    eventually(lambda: stored() == 2200)  # nobody has waited for the last 100
     read = sh.json("bench", "consume", "t")
     assert read["records"] == 2200
     assert 500 <= sh.json("bench", "consume", "t", "--records", "500")["records"] <= 2200

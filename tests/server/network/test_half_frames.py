@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from tests.interop.kafka import HOST, BarnabasProcess, Node, ShippedKafka, answers
 from tests.server.hostile.floods import HALF_FRAMES, PROMISED, try_send
 from tests.server.hostile.target import MEBIBYTE, Client
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(300)]
 
@@ -43,9 +43,7 @@ def test_a_real_kafka_with_a_heap_of_one_gigabyte_stops_answering(tmp_path: Path
     node.start()
     try:
         with half_frames(node):
-            deadline = time.monotonic() + WAIT_SECONDS
-            while not silent(node):
-                assert time.monotonic() < deadline, "it answers on"
+            eventually(lambda: silent(node), "Kafka to stop answering")
         assert "OutOfMemoryError" in node.log_text()
     finally:
         node.kill()

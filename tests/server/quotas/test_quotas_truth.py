@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -39,6 +40,8 @@ from barnabas.wire.messages.produce_request import (
     TopicProduceData,
 )
 from tests.interop.answers import BROKER, CONTROLLER, Side, Sides, both
+from tests.support.topics import wait_for_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(300)]
 
@@ -50,7 +53,6 @@ PRODUCE, FETCH, TIME, MUTATE, CONNECT = (
     "connection_creation_rate",
 )
 EXCEEDED = ErrorCode.THROTTLING_QUOTA_EXCEEDED
-SETTLED_SECONDS = 60.0
 Entity = dict[str, str | None]
 
 
@@ -129,15 +131,9 @@ def described(sides: Sides, version: int) -> None:
         for strict in (False, True):
             asked = [ComponentData(*component) for component in components]
             request = DescribeClientQuotasRequest(asked, strict)
-            deadline = time.monotonic() + SETTLED_SECONDS
-            while True:
-                try:
-                    sides.compare(request, version, BROKER, normal)
-                    break
-                except AssertionError:
-                    if time.monotonic() > deadline:
-                        raise
-                    time.sleep(0.1)
+            eventually(
+                partial(sides.compare, request, version, BROKER, normal), ignoring=AssertionError
+            )
 
 
 @pytest.mark.parametrize("listener", [BROKER, CONTROLLER])
@@ -185,10 +181,8 @@ def make(side: Side, name: str, partitions: int = 1) -> bytes:
     answer: Any = side.ask(CreateTopicsRequest([topic], 30_000), 7)
     assert answer.topics[0].error_code == 0
     topic_id: bytes = answer.topics[0].topic_id
-    deadline = time.monotonic() + SETTLED_SECONDS
-    while produce(side, topic_id, b"ready", "nobody-limits-me")[0] != 0:
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    wait_for_topics(side.node.address, name)
+    assert produce(side, topic_id, b"ready", "nobody-limits-me")[0] == 0
     return topic_id
 
 
@@ -298,8 +292,8 @@ def test_a_producer_gets_its_rate_and_no_more(sides: Sides) -> None:
         def delivered(error: object, _message: object) -> None:
             done[0] += error is None
 
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
+        began = time.monotonic()
+        while time.monotonic() - began < seconds:
             try:
                 producer.produce("loaded", b"x" * 1000, on_delivery=delivered)
             except BufferError:

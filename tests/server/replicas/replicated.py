@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource
 from barnabas.server.log.read import read
 from barnabas.sync import Admin, Consumer, Producer
-from tests.support.node import DEADLINE_S, until
+from tests.support.waiting import PATIENCE_S, eventually
 
 
 def inside(cluster, node_id, look):
@@ -64,7 +64,7 @@ def consume(cluster, topic, count, **settings):
             found.extend(event.value for event in consumer.get_many(timeout_ms=100))
             return len(found) >= count
 
-        until(enough)
+        eventually(enough)
     return found
 
 
@@ -92,7 +92,7 @@ def wait_identical(cluster, topic, nodes=None):
         }
         return len(copies) == 1 and None not in copies
 
-    until(same)
+    eventually(same)
 
 
 @contextmanager
@@ -113,9 +113,9 @@ def load(cluster, topic, **settings):
     thread = threading.Thread(target=work)
     thread.start()
     try:
-        until(lambda: bool(acked or errors))
+        eventually(lambda: bool(acked or errors))
         yield acked
     finally:
         over.set()
-        thread.join(DEADLINE_S)
+        thread.join(PATIENCE_S)
     assert not errors

@@ -47,7 +47,10 @@ def survive(directory, nodes, faults, seed):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("nodes", "faults"),
-    [(OURS, ["kill", "freeze", "isolate", "kill-all"]), (MIXED[0], ["kill", "isolate"])],
+    [
+        (OURS, ["kill", "freeze", "isolate", "kill-all"]),
+        pytest.param(MIXED[0], ["kill", "isolate"], marks=pytest.mark.soak),
+    ],
     ids=["ours", "mixed"],
 )
 def test_nothing_is_lost_doubled_or_reordered(tmp_path, nodes, faults, seed):

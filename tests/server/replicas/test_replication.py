@@ -23,7 +23,7 @@ from tests.server.replicas.replicated import (
     produce,
     wait_identical,
 )
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +44,7 @@ def create(cluster, name, replicas, **configs):
     with admin(cluster) as client:
         client.create_topics([NewTopic(name, configs=configs, assignments={0: replicas})])
     for node_id in replicas:
-        until(lambda node_id=node_id: hosted(cluster, node_id, name, bool))
+        eventually(lambda node_id=node_id: hosted(cluster, node_id, name, bool))
 
 
 def topic(name):
@@ -63,7 +63,7 @@ def test_acknowledged_records_survive_the_death_of_each_leader(new_cluster, mode
             for _ in range(2):
                 leader, before = cluster.leader("t"), len(acked)
                 cluster.kill(leader)
-                until(lambda before=before: len(acked) > before + 3)
+                eventually(lambda before=before: len(acked) > before + 3)
                 cluster.start(leader)
                 cluster.wait_until_in_sync()
         assert consume(cluster, "t", len(acked)) == acked
@@ -120,7 +120,7 @@ def test_a_lagging_follower_leaves_the_isr_and_too_few_refuse_writes(new_cluster
         assert 3 not in cluster.isr("t")
         cluster.cut(1, 2)
         produce(cluster, "t", [b"one has it"], acks=1, **NO_RETRIES)
-        until(lambda: hosted(cluster, 1, "t", lambda each: each.replica.isr) == (1,))
+        eventually(lambda: hosted(cluster, 1, "t", lambda each: each.replica.isr) == (1,))
         with pytest.raises(DeliveryFailed, match="NOT_ENOUGH_REPLICAS"):
             produce(cluster, "t", [b"refused"], acks="all", **NO_RETRIES)
         assert hosted(cluster, 1, "t", lambda each: each.replica.high_watermark) == 1
@@ -166,12 +166,12 @@ def test_followers_compact_and_retain_for_themselves_and_copy_a_compacted_log(ne
             produce(cluster, name, numbered("v", 12, 600), key=b"k", one_by_one=True)
         for name in ("kept", "compact"):
             for node_id in (1, 2):
-                until(
+                eventually(
                     lambda at=(node_id, name): hosted(cluster, *at, lambda x: x.log.size()) < 3_000
                 )
         with admin(cluster) as client:
             client.alter_partition_reassignments({("compact", 0): [3]})
-        until(lambda: cluster.replicas("compact") == [3])
+        eventually(lambda: cluster.replicas("compact") == [3])
         assert end_of(cluster, 3, "compact") == 12
         assert consume(cluster, "compact", 1)[0] != numbered("v", 1, 600)[0]
 
@@ -186,22 +186,24 @@ def test_replicas_move_under_load_and_a_throttled_move_can_be_cancelled(new_clus
         for node_id, side in ((1, "leader"), (3, "follower")):
             broker = ConfigResource(ResourceType.BROKER, str(node_id))
             configure(cluster, broker, **{f"{side}.replication.throttled.rate": 20_000})
-            until(lambda at=node_id, side=side: throttle(cluster, at, side).limit == 20_000)
+            eventually(lambda at=node_id, side=side: throttle(cluster, at, side).limit == 20_000)
         with load(cluster, "t") as acked:
             client.alter_partition_reassignments({("t", 0): [3, 2]})
-            until(lambda: bool(end_of(cluster, 3, "t")))
+            eventually(lambda: bool(end_of(cluster, 3, "t")))
             before = len(acked)
-            until(lambda: len(acked) > before + 20)  # the ISR is not throttled
+            eventually(lambda: len(acked) > before + 20)  # the ISR is not throttled
             assert end_of(cluster, 3, "t") < 40
             assert throttle(cluster, 3, "follower").total > 0
             client.alter_partition_reassignments({("t", 0): None})
-            until(lambda: not inside(cluster, 3, lambda broker: broker.has_files("t", 0)))
+            eventually(lambda: not inside(cluster, 3, lambda broker: broker.has_files("t", 0)))
             configure(cluster, topic("t"), leader_replication_throttled_replicas="0:9")
             configure(cluster, topic("t"), follower_replication_throttled_replicas="0:9")
             client.alter_partition_reassignments({("t", 0): [3, 4]})
-            until(lambda: cluster.replicas("t") == [3, 4])
+            eventually(lambda: cluster.replicas("t") == [3, 4])
             for node_id in (1, 2):
-                until(lambda at=node_id: not inside(cluster, at, lambda b: b.has_files("t", 0)))
+                eventually(
+                    lambda at=node_id: not inside(cluster, at, lambda b: b.has_files("t", 0))
+                )
         assert consume(cluster, "t", 40 + len(acked)) == old + acked
 
 
@@ -244,14 +246,14 @@ def test_a_replica_that_lost_records_does_not_lead_until_it_has_them_again(
         cluster.stop(1)  # the last of the ISR, and stopped cleanly: the controller trusts it
         damage(next(tmp_path.glob("node-1/**/t-0")).parent)
         cluster.start(1)
-        until(lambda: hosted(cluster, 1, "t", lambda each: not each.replica.is_leader))
-        until(lambda: cluster.leader("t") == -1)
+        eventually(lambda: hosted(cluster, 1, "t", lambda each: not each.replica.is_leader))
+        eventually(lambda: cluster.leader("t") == -1)
         cluster.start(2)
         assert consume(cluster, "t", 5) == numbered("v", 5)
         cluster.wait_until_in_sync()
-        until(lambda: not cluster.node(1)._running().manager.incomplete)
+        eventually(lambda: not cluster.node(1)._running().manager.incomplete)
         # Alone it is below min.insync.replicas, where the high watermark stands still.
-        until(lambda: hosted(cluster, 1, "t", lambda each: each.replica.high_watermark) == 5)
+        eventually(lambda: hosted(cluster, 1, "t", lambda each: each.replica.high_watermark) == 5)
         cluster.stop(2)
         assert consume(cluster, "t", 5) == numbered("v", 5)
 
@@ -266,7 +268,7 @@ def test_an_unclean_election_goes_on_with_what_is_left_and_the_rest_is_cut_off(n
         cluster.start(2)
         with admin(cluster) as client:
             client.elect_leaders(ElectionType.UNCLEAN, [("t", 0)])
-        until(lambda: cluster._partition("t", 0).leader_recovery_state == RECOVERED)
+        eventually(lambda: cluster._partition("t", 0).leader_recovery_state == RECOVERED)
         produce(cluster, "t", [b"later"])
         cluster.start(1)
         cluster.wait_until_in_sync()
@@ -307,7 +309,7 @@ def test_transactions_and_offsets_cross_nodes_and_outlive_their_coordinators(new
             isolation_level="read_committed", auto_offset_reset="earliest", **settings
         ) as consumer:
             consumer.assign([("t", partition) for partition in range(3)])
-            until(lambda: found.extend(consumer.get_many(timeout_ms=100)) or len(found) >= 6)
+            eventually(lambda: found.extend(consumer.get_many(timeout_ms=100)) or len(found) >= 6)
         assert sorted(event.value for event in found) == [b"1"] * 3 + [b"3"] * 3
         with admin(cluster) as client:
             offsets = client.list_consumer_group_offsets(["g"], require_stable=True)

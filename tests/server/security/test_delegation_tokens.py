@@ -7,7 +7,7 @@ from barnabas.admin import NewTopic
 from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.testing import Broker
 from barnabas.wire.errors import ErrorCode
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 HOUR_MS = 3_600_000
 SETTINGS = {
@@ -113,4 +113,4 @@ def test_a_token_for_another_user(broker):
         mismatch = ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH
         assert code_of(bob.renew_delegation_token, token.hmac) is mismatch
         alice.renew_delegation_token(token.hmac, period_ms=1)
-        until(lambda: not alice.describe_delegation_tokens())
+        eventually(lambda: not alice.describe_delegation_tokens())

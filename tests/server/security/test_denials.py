@@ -19,7 +19,7 @@ from barnabas.testing import Broker
 from tests.connect.commands import barnabas as connect
 from tests.connect.workers import LocalWorker, distributed, unique
 from tests.server.security.secured import client, node, round_trip
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -75,7 +75,7 @@ def test_a_subscriber_is_told_of_a_topic_that_it_may_not_read(site, protocol):
             except KafkaError:  # from before the ACL
                 return []
 
-        until(read)
+        eventually(read)
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_streams_runs_with_the_documented_rights(site, tmp_path):
     words.count().to_stream().foreach(counts.__setitem__)
     options = {"application_id": app, "processing_guarantee": "exactly_once_v2"}
     with KafkaStreams(builder.build(), site.alice, state_dir=tmp_path, **options):
-        until(lambda: counts == {"word": 1})
+        eventually(lambda: counts == {"word": 1})
 
 
 @pytest.mark.processes
@@ -213,15 +213,15 @@ def test_streams_outlives_a_time_of_failed_logins(tmp_path, caplog):
         options |= {"producer.request.timeout.ms": 5_000, "delivery.timeout.ms": 6_000}
         with KafkaStreams(builder.build(), client(broker), state_dir=tmp_path, **options):
             round_trip(client(broker), "t", [b"before"])
-            until(lambda: b"before" in seen)
+            eventually(lambda: b"before" in seen)
             broker._overrides[jaas] = "M required user_admin=other;"
             broker.restart()
             locked_out.set()
-            until(lambda: "Going back to the last commit" in caplog.text)
+            eventually(lambda: "Going back to the last commit" in caplog.text)
             broker._overrides[jaas] = settings[jaas]
             broker.restart()
             round_trip(client(broker), "t", [b"after"])
-            until(lambda: b"after" in seen)
+            eventually(lambda: b"after" in seen)
 
 
 def test_a_worker_says_at_once_that_it_may_not_create_its_topics(site):

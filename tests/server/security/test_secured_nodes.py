@@ -45,8 +45,9 @@ from tests.interop.security.secured import (
     secure,
     store_settings,
 )
-from tests.support.node import until
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 TOPICS = ["a", "ab", "abc", "b", "ba"]
@@ -64,10 +65,10 @@ def folder(tmp_path_factory):
 
 def prepared(node):
     with node, sync.Admin(bootstrap_servers=node.address) as admin:
-        admin.create_topics([NewTopic(name) for name in ("logins", *TOPICS)])
+        create_topics(node.address, [NewTopic(name) for name in ("logins", *TOPICS)])
         for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512):
             admin.alter_user_scram_credentials({"admin": PASSWORD}, mechanism)
-        until(lambda: len(admin.describe_user_scram_credentials().get("admin", ())) == 2)
+        eventually(lambda: len(admin.describe_user_scram_credentials().get("admin", ())) == 2)
         yield node
 
 
@@ -111,7 +112,7 @@ def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
             time.sleep(pause)
             java.stdin.write(b"x\n")
             java.stdin.flush()
-            until(lambda before=before: end() > before)
+            eventually(lambda before=before: end() > before)
     assert java.returncode == 0
     assert "closing connection" not in ours.log_text()[logged:]
 
@@ -175,7 +176,7 @@ def observed(node, folder, acls, wanted):
     }
     with sync.Admin(bootstrap_servers=node.address) as admin, sync.Admin(alice) as user:
         admin.create_acls(acls)
-        until(lambda: set(admin.describe_acls()) == acls)
+        eventually(lambda: set(admin.describe_acls()) == acls)
         visible = sorted(user.list_topics())
         rights = {
             name: topic.operations
@@ -185,7 +186,7 @@ def observed(node, folder, acls, wanted):
         }
         seen = (rights, admin.describe_acls(wanted), admin.delete_acls([wanted]))
         admin.delete_acls([AclBindingFilter()])
-        until(lambda: not admin.describe_acls())
+        eventually(lambda: not admin.describe_acls())
         return seen
 
 
@@ -238,15 +239,15 @@ def life_of_a_token(node, folder):
         sync.Admin(login(node, folder, "PLAIN", "alice")) as alice,
     ):
         token = owner.create_delegation_token(renewers=["User:carol"])
-        until(lambda: token in owner.describe_delegation_tokens())
-        until(lambda: outcome(alice.renew_delegation_token, token.hmac) == NOT_A_RENEWER)
+        eventually(lambda: token in owner.describe_delegation_tokens())
+        eventually(lambda: outcome(alice.renew_delegation_token, token.hmac) == NOT_A_RENEWER)
 
         def as_holder(call, *arguments, mechanism="SCRAM-SHA-256"):
             settings = login(node, folder, mechanism) | {"sasl.jaas.config": token.jaas_config}
             with sync.Admin(settings) as holder:
                 return getattr(holder, call)(*arguments)
 
-        until(lambda: outcome(as_holder, "list_topics") == "ok")
+        eventually(lambda: outcome(as_holder, "list_topics") == "ok")
         seen = [
             (token.owner, token.requester, token.renewers, len(token.hmac)),
             token.expiry_timestamp - token.issue_timestamp,
@@ -267,9 +268,9 @@ def life_of_a_token(node, folder):
         ]
         # Kafka's controller and its brokers learn of a token, and of its end, after the response.
         for_other = owner.create_delegation_token(owner="User:dave")
-        until(lambda: outcome(owner.expire_delegation_token, for_other.hmac) == NOT_A_RENEWER)
+        eventually(lambda: outcome(owner.expire_delegation_token, for_other.hmac) == NOT_A_RENEWER)
         owner.expire_delegation_token(token.hmac)
-        until(lambda: outcome(as_holder, "list_topics") == "no login")
+        eventually(lambda: outcome(as_holder, "list_topics") == "no login")
         return [*seen, for_other.requester]
 
 
@@ -322,7 +323,7 @@ def test_a_mixed_cluster_replicates_over_tls_and_sasl(folder, tmp_path):
     with cluster, sync.Admin(bootstrap_servers=cluster.address) as admin:
         admin.create_topics([NewTopic("t", 2, 2)])
         cluster.in_sync(["t"])
-        until(lambda: "t" in admin.list_topics())
+        eventually(lambda: "t" in admin.list_topics())
         assert {each.leader for each in admin.describe_topics(["t"])["t"].partitions} == {1, 2}
         with sync.Producer(bootstrap_servers=cluster.address) as producer:
             sent = [producer.send("t", b"x", partition=number) for number in (0, 1)]

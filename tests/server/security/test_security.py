@@ -47,7 +47,7 @@ from tests.server.security.secured import (
     round_trip,
     token,
 )
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 RSA_KEY = SIGNER.private_bytes(
     serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -134,9 +134,7 @@ def test_a_wrong_setting_fails_at_once_with_its_cause(secured, caplog, change, c
     settings["bootstrap.servers"] = settings["bootstrap.servers"].format(port=secured.port)
     with pytest.raises(AuthenticationFailed, match=cause) as raised:
         connect(settings)
-    deadline = time.monotonic() + 30
-    while logged not in caplog.text and time.monotonic() < deadline:
-        time.sleep(0.01)
+    eventually(lambda: logged in caplog.text)
     assert caplog.text.count(logged) == 1
     assert PASSWORD not in caplog.text + str(raised.value)
 
@@ -241,7 +239,7 @@ def test_sql_and_streams_take_a_token_callback(secured, tmp_path):
     builder, seen = StreamsBuilder(), []
     builder.stream("tokens").foreach(lambda _, value: seen.append(value))
     with KafkaStreams(builder.build(), application_id="tokens", state_dir=tmp_path, **options):
-        until(lambda: seen == [b"1"])
+        eventually(lambda: seen == [b"1"])
 
 
 @pytest.mark.slow
@@ -260,7 +258,7 @@ def test_the_first_login_after_a_key_rotation_succeeds(tmp_path):
         key = jwt.algorithms.RSAAlgorithm.to_jwk(SIGNER.public_key(), as_dict=True)
         for name, succeeds in (("other", False), ("one", True)):
             jwks.write_text(json.dumps({"keys": [{**key, "kid": name}]}))
-            assert eventually_connects(login) == succeeds
+            assert connects(login) == succeeds
 
 
 def test_describe_configs_shows_no_secret(secured):
@@ -312,15 +310,13 @@ def test_a_new_certificate_is_served_without_a_restart(tmp_path, monkeypatch, ca
     settings = node("SASL_SSL", ssl_keystore_location=str(store), ssl_truststore_certificates=both)
     with Broker(settings) as broker:
         store.write_text("half a file")
-        while "keeps its certificate" not in caplog.text:
-            time.sleep(0.01)
+        eventually(lambda: "keeps its certificate" in caplog.text)
         connect(client(broker))
         caplog.clear()
         caplog.set_level(logging.INFO, "barnabas.server")
         renewed = issue(other, "node", ["127.0.0.1"])
         store.write_text(renewed.key + renewed.certificate)
-        while "certificates reloaded" not in caplog.text:
-            time.sleep(0.01)
+        eventually(lambda: "certificates reloaded" in caplog.text)
         connect(client(broker, ssl_ca_pem=other.certificate))
         with pytest.raises(AuthenticationFailed):
             connect(client(broker))
@@ -459,7 +455,7 @@ def test_stores_with_passwords_and_a_choice_of_ciphers(tmp_path, store, password
             connect(settings | {password: "wrong"})
 
 
-def eventually_connects(settings):
+def connects(settings):
     try:
         connect(settings)
     except ClientError:
@@ -507,14 +503,14 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch, cap
         with pytest.raises(Exception, match="Add a new CA to the trust stores"):
             alter(keys)
         alter({"ssl.truststore.certificates": CA.certificate + other.certificate})
-        until(lambda: "certificates reloaded" in caplog.text)
+        eventually(lambda: "certificates reloaded" in caplog.text)
         alter(keys)
-        until(lambda: eventually_connects(client(broker, ssl_ca_pem=other.certificate)))
+        eventually(lambda: connects(client(broker, ssl_ca_pem=other.certificate)))
         with pytest.raises(Exception, match="password is wrong"):
             alter({"ssl.keystore.location": tmp_path / "key.jks"})
         alter({"ssl.keystore.location": tmp_path / "key.jks", "ssl.keystore.password": "changeit"})
         alter({"ssl.keystore.location": tmp_path / "key.pem", "ssl.key.password": "changeit"})
-        until(lambda: eventually_connects(client(broker)))  # the other CA is not needed any more
+        eventually(lambda: connects(client(broker)))  # the other CA is not needed any more
         trust = {"location": tmp_path / "trust.p12", "password": "changeit", "certificates": ""}
         alter(trust, "listener.name.plaintext.ssl.truststore.")
         suite = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
@@ -532,14 +528,14 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch, cap
             }
         )
         bob = client(broker, "bob", ssl_key_pem=NODE.key, ssl_certificate_pem=NODE.certificate)
-        until(lambda: eventually_connects(bob))
+        eventually(lambda: connects(bob))
         for change in (
             {"sasl.username": "admin"},
             {"ssl.key.pem": None, "ssl.certificate.pem": None},
             {"ssl.enabled.protocols": "TLSv1.3"},
             {"ssl.cipher.suites": "ECDHE-ECDSA-AES256-GCM-SHA384"},
         ):
-            until(lambda wrong=bob | change: not eventually_connects(wrong))
+            eventually(lambda wrong=bob | change: not connects(wrong))
         with pytest.raises(AuthenticationFailed, match="does not offer"):
             connect(bob | {"sasl.mechanism": "SCRAM-SHA-256"})
         alter(
@@ -576,7 +572,7 @@ def test_changed_token_checks_and_mapping_rules_reach_an_open_listener(tmp_path,
                 return True
             return False
 
-        until(refused)
+        eventually(refused)
 
     settings = node(
         "SASL_SSL",

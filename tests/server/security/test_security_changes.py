@@ -16,7 +16,7 @@ from barnabas.security.settings import client_security, tls_settings
 from barnabas.streams import KafkaStreams, State, StreamsBuilder
 from barnabas.testing import Broker
 from tests.server.security.secured import CA, NODE, PASSWORD, client, connect, node
-from tests.support.node import until
+from tests.support.waiting import eventually
 
 HOSTS = ["127.0.0.1"]
 
@@ -49,7 +49,7 @@ def test_a_reloaded_certificate_is_checked(tmp_path, monkeypatch, caplog, lenien
         ):
             caplog.clear()
             store_of(tmp_path, identity)
-            until(lambda: "reloaded" in caplog.text or "keeps its certificate" in caplog.text)
+            eventually(lambda: "reloaded" in caplog.text or "keeps its certificate" in caplog.text)
             assert ("reloaded" if allowed else refusal) in caplog.text
             connect(client(broker))
 
@@ -98,9 +98,9 @@ def test_running_clients_report_a_password_that_stopped_working(monkeypatch):
             set_password("changed")
             broker.restart()
             sent = producer.send("t", b"after")
-            until(lambda: producer.login_error)
+            eventually(lambda: producer.login_error)
             with pytest.raises(AuthenticationFailed):
-                until(lambda: consumer.get_many(timeout_ms=100) and False)
+                eventually(lambda: consumer.get_many(timeout_ms=100) and False)
             set_password(PASSWORD)
             assert sent.result().offset == 1
             assert producer.login_error is None
@@ -173,7 +173,7 @@ def test_the_endpoint_of_streams_with_a_login_and_tls(tmp_path):
             http_auth_file=tmp_path / "logins",
             http_ssl_keystore_location=store_of(tmp_path),
         ) as streams:
-            until(lambda: streams.state is State.RUNNING)
+            eventually(lambda: streams.state is State.RUNNING)
             url = streams.status()[0].endpoint
             assert url.startswith("https://")
             paths = ("stores/kept", "metrics", "health")

@@ -11,7 +11,8 @@ from tests.interop.kafka import Node, java_tool
 from tests.interop.programs import Program
 from tests.interop.share import jobs
 from tests.interop.share.jobs import ACCEPT, REJECT, RELEASE, WHOLE_RECORD, lag, share_groups
-from tests.support.clusters import barnabas, eventually
+from tests.support.clusters import barnabas
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(600)]
 

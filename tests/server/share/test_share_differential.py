@@ -7,7 +7,6 @@ as one story on a pair of nodes of its own.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -15,10 +14,11 @@ from typing import Any
 import pytest
 
 from tests.interop.differential import nodes, plan
-from tests.interop.differential.duel import SETTLED_SECONDS, Difference, Duel
+from tests.interop.differential.duel import Difference, Duel
 from tests.interop.differential.sent import Case, Tree, topic_id
 from tests.interop.differential.sides import error_codes
 from tests.interop.differential.valid import batch, create, produce
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(900)]
 
@@ -53,8 +53,7 @@ class Story:
     def until(self, case: Case, wanted: str = "") -> None:
         """Repeat a request on each node until it has no error and shows this text."""
         for side in self.duel.sides:
-            deadline = time.monotonic() + SETTLED_SECONDS
-            while True:
+            for _ in attempts(lambda: f"{side.node.name}: {case}: {answer}"):  # noqa: B023
                 answer = side.ask(case)
                 if (
                     isinstance(answer, dict)
@@ -62,8 +61,6 @@ class Story:
                     and wanted in repr(answer)
                 ):
                     break
-                assert time.monotonic() < deadline, f"{side.node.name}: {case}: {answer}"
-                time.sleep(0.05)
 
     def deliver(
         self,
@@ -258,7 +255,7 @@ def is_intended(found: Difference) -> bool:
 
 def test_share_groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "SETTINGS", nodes.SETTINGS | SETTINGS)
-    monkeypatch.setattr("tests.interop.differential.sides.ANSWER_SECONDS", SETTLED_SECONDS)
+    monkeypatch.setattr("tests.interop.differential.sides.ANSWER_SECONDS", PATIENCE_S)
     with nodes.both(tmp_path) as duel:
         records = [produce("jobs", batch(b"a", b"b", b"c")) for _ in range(2)]
         duel.run([create("marker", 1), create("jobs", 1), *records])

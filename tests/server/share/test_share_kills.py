@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 
 from tests.interop.share import jobs
-from tests.support.clusters import Member, eventually, partitions_of
+from tests.support.clusters import Member, partitions_of
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(1800)]
 

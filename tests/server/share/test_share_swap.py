@@ -10,7 +10,7 @@ from confluent_kafka import AcknowledgeType
 from tests.interop.share import jobs
 from tests.interop.share.jobs import ACCEPT, REJECT, RELEASE
 from tests.interop.swap import DYNAMIC, Swap
-from tests.support.clusters import eventually
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(900)]
 

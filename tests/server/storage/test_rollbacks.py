@@ -22,8 +22,8 @@ from tests.backup.registries import registry_on
 from tests.backup.support import SMALL, barnabas, read
 from tests.connect.workers import read_topic
 from tests.registry.calls import Calls, record
-from tests.stored.archives import until
 from tests.stored.clients import client_of
+from tests.support.waiting import eventually
 
 
 def put_back(tmp_path):
@@ -105,7 +105,7 @@ def test_a_compacted_position_is_doubted_after_a_rollback_but_not_a_move(rolled_
     put_back(tmp_path)
     with Broker(config, directory=data) as node, Admin(**client_of(node)) as admin:
         write(node, b"d", b"b", b"e")
-        until(lambda: write(node, b"b")[0].offset >= len(read(node.bootstrap_servers, "t")[0]))
+        eventually(lambda: write(node, b"b")[0].offset >= len(read(node.bootstrap_servers, "t")[0]))
         assert ("lacks offset 1" in locate_blocking(admin, "t", position).reason) == rolled_back
 
 

@@ -8,12 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
 from barnabas.server.metadata.features import MV_LATEST, MV_MINIMUM
 from barnabas.server.metadata.releases import levels_at, release_name
 from barnabas.sync import Admin
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import (
     CLUSTER_ID,
     HOST,
@@ -23,9 +22,15 @@ from tests.interop.kafka import (
     java_tool,
     run,
 )
+from tests.interop.recording import Recording
 from tests.interop.swap import SwapBarnabas
+from tests.support.clusters import barnabas
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(300)]
+RECORDING = Recording("storage-tool")
+live = RECORDING.fixture()
 
 BARNABAS = str(Path(sys.executable).with_name("barnabas"))
 DIRECTORY = "JEXY6aqzQY-32P5TStzaFg"
@@ -77,17 +82,33 @@ def format_both(
     directory: Path, lines: tuple[str, ...], arguments: tuple[str, ...], *, times: int = 1
 ) -> list[list[int]]:
     """Exit codes of both tools, Kafka's first, each called so many times."""
-    codes = []
-    for name in ("kafka", "ours"):
-        config = str(write_config(directory / name, lines))
-        words = ["format", "--config", config, "--cluster-id", CLUSTER_ID, *arguments]
-        if name == "kafka":
-            tool = "kafka.tools.StorageTool"
-            done = [java_tool(tool, *words, check=False) for _ in range(times)]
-        else:
-            done = [run([BARNABAS, *words], check=False) for _ in range(times)]
-        codes.append([each.returncode for each in done])
-    return codes
+    theirs, ours = (
+        [
+            "format",
+            "--config",
+            str(write_config(directory / name, lines)),
+            "--cluster-id",
+            CLUSTER_ID,
+            *arguments,
+        ]
+        for name in ("kafka", "ours")
+    )
+    home = directory / "kafka"
+
+    def ask() -> tuple[list[int], dict[str, bytes]]:
+        done = [java_tool("kafka.tools.StorageTool", *theirs, check=False) for _ in range(times)]
+        written = (path for path in home.rglob("*") if path.is_file() and path.parent != home)
+        return (
+            [each.returncode for each in done],
+            {str(path.relative_to(home)): path.read_bytes() for path in written},
+        )
+
+    config = (home / "server.properties").read_text().replace(str(home), "")
+    codes, files = RECORDING.answer((config, theirs[3:], times), ask)
+    for name, data in files.items():
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_bytes(data)
+    return [codes, [barnabas(*ours, ok=None).exit_code for _ in range(times)]]
 
 
 def content(directory: Path) -> dict[str, list[dict[str, Any]]]:
@@ -102,7 +123,7 @@ def content(directory: Path) -> dict[str, list[dict[str, Any]]]:
         # Who formats holds the lock of the directory; Kafka's tool does not take it.
         if path.is_dir() or path.name in ("server.properties", ".lock"):
             continue
-        dumped = run([BARNABAS, "log", "dump", "--records", "-o", "json", str(path)]).stdout
+        dumped = barnabas("log", "dump", "--records", "-o", "json", path).stdout
         items = [_plain(json.loads(line)) for line in dumped.splitlines()]
         if path.suffix != ".checkpoint":
             found[name] = sorted(items, key=repr)
@@ -190,13 +211,12 @@ def beside(kafka: KafkaProcess) -> SwapBarnabas:
 
 def work(address: str, topic: str) -> None:
     """Create a topic; it must come to be."""
-    admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
-    admin.create_topics([NewTopic(topic, 2, 1)])[topic].result(WAIT_SECONDS)
+    create_topic(address, topic, 2)
 
 
 def topics(address: str) -> set[str]:
     admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
-    return set(admin.list_topics(timeout=WAIT_SECONDS).topics)
+    return set(admin.list_topics(timeout=PATIENCE_S).topics)
 
 
 def test_kafka_starts_on_what_we_formatted_and_ours_after_it(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ Both hold the same bytes. Only the names of directories and the space of volumes
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,7 +13,6 @@ from typing import Any
 import pytest
 
 from barnabas.records.builder import build_batch
-from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_topics_request import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -45,8 +43,8 @@ from barnabas.wire.messages.produce_request import (
 )
 from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.interop.answers import Sides, both
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import java_tool
+from tests.support.topics import wait_for_topics
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(300)]
 
@@ -70,6 +68,7 @@ def filled(directory: Path) -> Iterator[Sides]:
         ]
         for side in (sides.kafka, sides.ours):
             side.ask(CreateTopicsRequest(made, 30_000), 7)
+            wait_for_topics(side.node.address, *TOPICS)
         for name in ("a", "b", "compacted", "both", "tool"):
             for index in range(TOPICS[name]):
                 for at in range(RECORDS):
@@ -88,14 +87,9 @@ def write(sides: Sides, name: str, index: int, at: int) -> None:
     parts = [PartitionProduceData(index, data)]
     request = ProduceRequest(None, -1, 5000, [TopicProduceData(name, partition_data=parts)])
     for side in (sides.kafka, sides.ours):
-        deadline = time.monotonic() + WAIT_SECONDS
-        while True:
-            answer = side.ask(request, 12)
-            assert isinstance(answer, ProduceResponse)
-            told = answer.responses[0].partition_responses[0]
-            if not ErrorCode(told.error_code).retriable or time.monotonic() > deadline:
-                break
-            time.sleep(0.05)  # the broker has not seen yet what its controller made
+        answer = side.ask(request, 12)
+        assert isinstance(answer, ProduceResponse)
+        told = answer.responses[0].partition_responses[0]
         assert (told.error_code, told.base_offset) == (0, 2 * at)
 
 

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node
 from tests.interop.kafka_view import look_as_coordinator, look_at_transactions, wait_for_markers
 from tests.interop.seen import Section, differences, look
@@ -28,7 +27,6 @@ from tests.interop.swap_work import (
     CODECS,
     commit_group_offsets,
     create_all,
-    create_topic,
     leave_half_deleted,
     produce,
     read_as_group,
@@ -36,6 +34,9 @@ from tests.interop.swap_work import (
     write_as_ours,
     write_more_as_kafka,
 )
+from tests.support.sets import in_soak
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -51,7 +52,7 @@ def refused(node: Node) -> str:
     node.launch()
     assert node.process is not None
     try:
-        assert node.process.wait(WAIT_SECONDS) != 0
+        assert node.process.wait(PATIENCE_S) != 0
     finally:
         node.kill()
     return node.log_text()[before:]
@@ -95,7 +96,7 @@ class Hands:
         kafka, ours = self.swap.kafka, self.swap.ours
         with kafka:
             write_as_kafka(kafka, self.swap.path)
-            create_topic(kafka, "retried")
+            create_topic(kafka.address, "retried")
             self.retrier = Retrier(kafka, "retried")
             self.retrier.go_on(kafka)
             self.dirt = Dirt(kafka)
@@ -218,10 +219,10 @@ def test_directory_of_kafka(
 def abort_open_transaction(node: Node) -> None:
     """The producer of the open transaction comes back: what it left is aborted, and all is stable."""
     producer = Producer({"bootstrap.servers": node.address, "transactional.id": "java-open"})
-    producer.init_transactions(WAIT_SECONDS)
+    producer.init_transactions(PATIENCE_S)
     producer.begin_transaction()
     producer.produce("ledger", key=b"after the swap", partition=0)
-    producer.commit_transaction(WAIT_SECONDS)
+    producer.commit_transaction(PATIENCE_S)
     wait_for_markers(node, "java-open")
     ends = {
         isolation: look(node)["offsets"][("ledger", 0), number, -1][1]
@@ -231,12 +232,12 @@ def abort_open_transaction(node: Node) -> None:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("clean", [True, False], ids=["stopped", "killed"])
+@pytest.mark.parametrize("clean", [True, *in_soak(False)], ids=["stopped", "killed"])
 def test_directory_of_ours(tmp_path: Path, clean: bool) -> None:
     swap = Swap(tmp_path, STATIC, OFTEN, formatted=False)
     kafka, ours = swap.kafka, swap.ours
     with ours:
-        create_topic(ours, "retried")
+        create_topic(ours.address, "retried")
         create_all(ours, leave_out="doomed")
         commit_group_offsets(ours)
         write_as_ours(ours, 12)

@@ -9,7 +9,7 @@ from barnabas.ports import ObjectStore
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.backup.support import SMALL, backup, barnabas, read
-from tests.connect.workers import eventually
+from tests.support.waiting import eventually
 
 ON = {"remote.log.storage.system.enable": True, "remote.log.manager.task.interval.ms": 50}
 KEPT = ("topics", "brokers", "seen")

@@ -30,6 +30,8 @@ from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.interop.fixtures import home_of_kafka
 from tests.interop.kafka import HOST, BarnabasProcess, KafkaProcess
 from tests.support.paths import REPOSITORY
+from tests.support.topics import create_topic
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.interop
 
@@ -110,10 +112,10 @@ class Probe:
         return (await self.ask(request, IncrementalAlterConfigsResponse)).responses[0].error_code
 
     async def until(self, timestamp: int, offset: int) -> None:
-        deadline = time.monotonic() + 180
-        while (found := await self.offset(timestamp))[1] != offset:
-            assert time.monotonic() < deadline, (timestamp, found)
-            await asyncio.sleep(0.1)
+        async def reached() -> bool:
+            return (await self.offset(timestamp))[1] == offset
+
+        await eventually_async(reached, f"offset {offset} for the timestamp {timestamp}")
 
     async def look(self, stage: str) -> dict[str, tuple]:
         found = {f"{stage}: offset {at}": await self.offset(at) for at in range(-6, 1)}
@@ -161,7 +163,7 @@ def answers_of(node, now_ms: int) -> dict[str, object]:
                     found[str(configs)] = None
                 except AdminError as error:
                     found[str(configs)] = error.failures["u"].code
-            admin.create_topics([NewTopic("t", 1, 1, ON | {"segment.bytes": str(1 << 20)})])
+        create_topic(node.address, "t", configs=ON | {"segment.bytes": str(1 << 20)})
         return found | asyncio.run(story(node.port, now_ms))
 
 

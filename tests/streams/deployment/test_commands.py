@@ -11,8 +11,9 @@ from barnabas.admin import ConfigResource, ResourceType
 from barnabas.cli.streams.program import load
 from barnabas.streams import StreamsError
 from barnabas.sync import Admin, Producer
-from tests.streams.running import read, until
+from tests.streams.running import read
 from tests.support.node import Shell
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -32,6 +33,7 @@ KEYS = [b"k%d" % n for n in range(12)]
 LOG = "till-KSTREAM-AGGREGATE-STATE-STORE-0000000001-changelog"
 
 
+@pytest.mark.depends_on_broker
 def test_a_program_is_checked_changed_grown_and_reset(node, tmp_path):
     sh, servers = Shell(node.bootstrap_servers), node.bootstrap_servers
 
@@ -52,7 +54,7 @@ def test_a_program_is_checked_changed_grown_and_reset(node, tmp_path):
         sh(*shlex.split(re.search(r"`barnabas (.*?)`", refusal, re.DOTALL)[1]))
 
     def refusal(program):
-        (text,) = until(lambda: load(program).check().refusals)
+        (text,) = eventually(lambda: load(program).check().refusals)
         with pytest.raises(StreamsError, match=re.escape(text)):
             load(program).start()
         return text

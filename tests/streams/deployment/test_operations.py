@@ -16,9 +16,9 @@ from barnabas.streams import KafkaStreams, StreamsBuilder, StreamsError
 from barnabas.sync import Admin, Consumer, Producer
 from barnabas.testing import Broker
 from tests.backup.support import backup
-from tests.streams.running import until
 from tests.support.node import Shell
 from tests.support.served import FAST
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 NODE = {**FAST, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
@@ -153,7 +153,7 @@ def test_the_advice_for_a_start_that_fails_leads_to_the_right_count(tmp_path):
         follow(node, raised)
         with Consumer(bootstrap_servers=node.bootstrap_servers, group_id="app") as consumer:
             consumer.subscribe(["out"])
-            until(lambda: consumer.get_many(timeout_ms=100) or consumer.assignment())
+            eventually(lambda: consumer.get_many(timeout_ms=100) or consumer.assignment())
             with pytest.raises(StreamsError, match="Stop them"):
                 counts(node, tmp_path)
         with (

@@ -10,10 +10,16 @@ from itertools import accumulate, zip_longest
 import pytest
 
 from tests.interop.fixtures import absent, home_of_kafka
+from tests.interop.recording import Recording
 from tests.streams.topology import scripts
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.interop
+RECORDING = Recording(
+    "streams-scripts",
+    *(REPOSITORY / "tests/interop/streams" / name for name in ("RunScripts.java", "setup.sh")),
+)
+live = RECORDING.fixture()
 
 HOME = REPOSITORY / ".cache" / "streams"
 SEEDS = range(int(os.environ.get("STREAMS_SEEDS", "400")))
@@ -22,18 +28,21 @@ JOIN_STORE = re.compile(r"(THIS-|OTHER-|this-join|other-join)\d*-store")
 BUFFER = re.compile("SHARED|shared|SUPPRESS|-Buffer-")
 
 
-def run_java(batch, kafka, state):
+def run_java(text, state):
+    kafka = home_of_kafka()
+    if not (HOME / "compiled.java").exists():
+        absent("the runner of Streams scripts")
     classpath = f"{kafka}/libs/*:{HOME}/*:{HOME}/classes"
     options = ["-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"]
     done = subprocess.run(
         ["java", *options, "-cp", classpath, "RunScripts", str(state)],
-        input="".join(json.dumps(script) + "\n" for script in batch),
+        input=text,
         capture_output=True,
         encoding="utf-8",
         timeout=280,
     )
     assert done.returncode == 0, done.stderr
-    return [json.loads(line) for line in done.stdout.split("\n") if line]
+    return done.stdout
 
 
 def graph(description):
@@ -103,14 +112,12 @@ def differences(script, ours, java):
 
 
 @pytest.fixture(scope="module")
-def results(tmp_path_factory):
-    kafka = home_of_kafka()
-    if not (HOME / "compiled.java").exists():
-        absent("the runner of Streams scripts")
+def results(live, tmp_path_factory):  # noqa: ARG001
     batch = [scripts.script(seed) for seed in SEEDS]
-    return list(
-        zip(SEEDS, batch, run_java(batch, kafka, tmp_path_factory.mktemp("state")), strict=True)
-    )
+    text = "".join(json.dumps(script) + "\n" for script in batch)
+    printed = RECORDING.answer(text, lambda: run_java(text, tmp_path_factory.mktemp("state")))
+    javas = [json.loads(line) for line in printed.split("\n") if line]
+    return list(zip(SEEDS, batch, javas, strict=True))
 
 
 def test_every_topic_and_the_description_equal_javas(results):

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import Node
 from tests.interop.swap import DYNAMIC, Swap
 from tests.support.node import Shell, run
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 
@@ -88,18 +88,14 @@ def described(node: Node) -> dict[str, Any]:
 def view(node: Node, members: int) -> dict[str, Any]:
     """The group once it rests: epochs, members, what they own."""
     sh = Shell(node.address)
-    waited = threading.Event()
     facts: dict[str, Any] = {}
-    for _ in range(int(WAIT_SECONDS * 5)):
+    for _ in attempts(f"a stable group of {members}", pause=0.2):
         facts = described(node)
         if facts["state"] == "Stable" and facts["members"] == members:
             who = sorted(sh.json("groups", "members", GROUP), key=lambda each: str(each["member"]))
             # A group is stable, too, while a member's regular expression is not resolved yet.
             if all(each["partitions"] for each in who) and described(node) == facts:
                 break
-        waited.wait(0.2)
-    else:
-        raise AssertionError(facts)
     assert sorted(p for each in who for p in each["partitions"]) == [
         f"{TOPIC}-{n}" for n in range(PARTITIONS)
     ]
@@ -108,16 +104,22 @@ def view(node: Node, members: int) -> dict[str, Any]:
 
 def prepare(node: Node) -> None:
     """A topic with a few events."""
-    admin = AdminClient({"bootstrap.servers": node.address})
-    admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(WAIT_SECONDS)
+    create_topic(node.address, TOPIC, PARTITIONS)
     producer = Producer({"bootstrap.servers": node.address})
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, b"x", partition=partition)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
-@pytest.mark.parametrize("protocol", MEMBERS)
-@pytest.mark.parametrize("clean", [True, False], ids=["stopped", "killed"])
+@pytest.mark.parametrize(
+    ("clean", "protocol"),
+    [
+        pytest.param(True, "classic", id="stopped-classic"),
+        pytest.param(False, "consumer", id="killed-consumer"),
+        pytest.param(True, "consumer", id="stopped-consumer", marks=pytest.mark.soak),
+        pytest.param(False, "classic", id="killed-classic", marks=pytest.mark.soak),
+    ],
+)
 def test_members_live_on_while_their_node_changes(
     tmp_path: Path, *, protocol: str, clean: bool
 ) -> None:

@@ -15,8 +15,11 @@ from barnabas.server.coordinators.groups.consumer.member import in_order
 from barnabas.server.coordinators.groups.consumer.topics import TopicHashes, TopicMetadataView
 from barnabas.wire.uuids import to_text
 from tests.interop.kafka import java_tool
+from tests.interop.recording import JAVA, Recording
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
+RECORDING = Recording("consumer-groups", JAVA / "ConsumerGroupTruth.java")
+live = RECORDING.fixture()
 
 CHAINS = 150
 STEPS = 8
@@ -25,9 +28,8 @@ STEPS = 8
 def truth(asked: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """What Kafka answers to each question."""
     text = "".join(json.dumps(each) + "\n" for each in asked)
-    return [
-        json.loads(line) for line in java_tool("ConsumerGroupTruth", stdin=text).stdout.splitlines()
-    ]
+    printed = RECORDING.answer(text, lambda: java_tool("ConsumerGroupTruth", stdin=text).stdout)
+    return [json.loads(line) for line in printed.splitlines()]
 
 
 class Chain:

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupType, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
-from tests.interop.fixtures import WAIT_SECONDS
+from barnabas.admin import NewTopic
 from tests.interop.kafka import KafkaProcess, Node, java_tool, target_class
 from tests.interop.members import QUICK_GROUPS, Group, Member
 from tests.interop.programs import NAMED
 from tests.support.node import Shell
+from tests.support.sets import in_soak
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
@@ -34,9 +36,10 @@ class Case(NamedTuple):
 
 
 CASES = [
-    Case(program, assignor)
-    for program in ("confluent", "java")
-    for assignor in ("uniform", "range")
+    Case("confluent", "uniform"),
+    Case("confluent", "range"),
+    Case("java", "uniform"),
+    *in_soak(Case("java", "range")),
 ]
 
 
@@ -108,7 +111,7 @@ def test_a_static_member_leaves_for_a_while(grouping: Node, tmp_path: Path) -> N
         group.check()
 
 
-@pytest.mark.parametrize("program", ["confluent", "java"])
+@pytest.mark.parametrize("program", ["confluent", *in_soak("java")])
 def test_members_outlive_a_crash_of_the_node(grouping: Node, program: str) -> None:
     with Group(grouping, f"crash-{program}") as group:
         members = [group.join(NAMED[program], "uniform", protocol=CONSUMER) for _ in range(2)]
@@ -121,7 +124,7 @@ def test_members_outlive_a_crash_of_the_node(grouping: Node, program: str) -> No
         group.check()
 
 
-@pytest.mark.parametrize("program", ["confluent", "java"])
+@pytest.mark.parametrize("program", ["confluent", *in_soak("java")])
 def test_a_group_changes_the_protocol_and_back_while_it_works(grouping: Node, program: str) -> None:
     """A rolling upgrade, and a downgrade, under load."""
     with Group(grouping, f"online-{program}") as group:
@@ -161,7 +164,7 @@ def epoch(node: Node, group: str) -> int:
 def kind(node: Node, group: str) -> ConsumerGroupType:
     """The type of a group."""
     admin = AdminClient({"bootstrap.servers": node.address})
-    listed = admin.list_consumer_groups().result(WAIT_SECONDS)
+    listed = admin.list_consumer_groups().result(PATIENCE_S)
     (found,) = [each for each in listed.valid if each.group_id == group]
     kind: ConsumerGroupType = found.type
     return kind
@@ -169,14 +172,12 @@ def kind(node: Node, group: str) -> ConsumerGroupType:
 
 def make(node: Node, *topics: str) -> None:
     """Topics of two partitions, with an event in each."""
-    admin = AdminClient({"bootstrap.servers": node.address})
-    for future in admin.create_topics([NewTopic(topic, 2, 1) for topic in topics]).values():
-        future.result(WAIT_SECONDS)
+    create_topics(node.address, [NewTopic(topic, 2, 1) for topic in topics])
     producer = Producer({"bootstrap.servers": node.address})
     for topic in topics:
         for partition in range(2):
             producer.produce(topic, b"x", partition=partition)
-    assert producer.flush(WAIT_SECONDS) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def test_regular_expressions_of_librdkafka(grouping: Node) -> None:
@@ -200,9 +201,9 @@ def test_regular_expressions_of_librdkafka(grouping: Node) -> None:
 def read(consumer: Consumer, count: int) -> set[str]:
     """The topics of the next events."""
     topics: set[str] = set()
-    deadline = time.monotonic() + WAIT_SECONDS
-    while count:
-        assert time.monotonic() < deadline, (count, topics)
+    for _ in attempts(f"{count} events", pause=0):
+        if not count:
+            break
         event = consumer.poll(0.1)
         if event is not None and event.error() is None:
             topic = event.topic()

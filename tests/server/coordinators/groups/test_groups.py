@@ -11,8 +11,9 @@ from typing import NamedTuple
 import pytest
 
 from tests.interop.kafka import KafkaProcess, Node, target_class
-from tests.interop.members import QUICK_GROUPS, Group, Member
+from tests.interop.members import LASTING_SESSION_MS, QUICK_GROUPS, SESSION_MS, Group, Member
 from tests.interop.programs import NAMED
+from tests.support.sets import in_soak
 
 pytestmark = pytest.mark.interop
 
@@ -40,37 +41,41 @@ CASES = (
     Case("franz-go", "cooperative-sticky"),
     Case("sarama", "range"),
     Case("java", "cooperative-sticky"),
-    Case("barnabas", "range"),
     Case("barnabas", "sticky"),
-    Case("barnabas", "cooperative-sticky"),
     Case("barnabas-sync", "roundrobin"),
     # Java and librdkafka do the same under this protocol in test_consumer_groups.py.
     Case("franz-go", "uniform", protocol="consumer"),
     Case("platformatic", "uniform", protocol="consumer"),
-    *(Case(name, "range") for name in ("confluent", "kafka-python", "franz-go", "java")),
-    Case("franz-go", "range", protocol="consumer"),
+    # Other assignors of the same clients. Most also run in the mixed groups below.
+    *in_soak(
+        *(Case("barnabas", assignor) for assignor in ("range", "cooperative-sticky")),
+        *(Case(name, "range") for name in ("confluent", "kafka-python", "franz-go", "java")),
+        Case("franz-go", "range", protocol="consumer"),
+    ),
 )
 STATIC = (
     Case("java", "range", static=True),
-    Case("franz-go", "cooperative-sticky", static=True),
     Case("barnabas", "cooperative-sticky", static=True),
+    *in_soak(Case("franz-go", "cooperative-sticky", static=True)),
 )
 HALTED = (
     Case("confluent", "cooperative-sticky"),
-    Case("confluent", "uniform", protocol="consumer"),
-    Case("aiokafka", "range"),
-    # Cooperative members of these two can join anew with the partitions that they had before they
-    # were put out. Their commits then have a valid generation, so no broker can refuse them.
-    Case("kafka-python", "range"),
-    Case("franz-go", "range"),
-    Case("kafkajs", "RoundRobinAssigner"),
-    Case("platformatic", "roundrobin"),
-    Case("franz-go", "uniform", protocol="consumer"),
-    Case("sarama", "range"),
-    Case("java", "cooperative-sticky"),
     Case("java", "uniform", protocol="consumer"),
     Case("barnabas", "cooperative-sticky"),
     Case("barnabas", "uniform", protocol="consumer"),
+    *in_soak(
+        Case("confluent", "uniform", protocol="consumer"),
+        Case("java", "cooperative-sticky"),
+        Case("aiokafka", "range"),
+        # Cooperative members of these two can join anew with the partitions that they had before
+        # they were put out. Their commits then have a valid generation, so no broker can refuse them.
+        Case("kafka-python", "range"),
+        Case("franz-go", "range"),
+        Case("kafkajs", "RoundRobinAssigner"),
+        Case("platformatic", "roundrobin"),
+        Case("franz-go", "uniform", protocol="consumer"),
+        Case("sarama", "range"),
+    ),
 )
 HALTS = (0.3, 1.0, 3.5, 4.5, 6.0)
 """Seconds; a session has four."""
@@ -98,10 +103,10 @@ def test_members_come_and_go(grouping: Node, case: Case) -> None:
     program = NAMED[case.program]
     with Group(grouping, str(case)) as group:
 
-        def join() -> Member:
-            return group.join(program, case.assignor, protocol=case.protocol)
+        def join(session_ms: int = LASTING_SESSION_MS) -> Member:
+            return group.join(program, case.assignor, protocol=case.protocol, session_ms=session_ms)
 
-        one, two, three = (join() for _ in range(3))
+        one, two, three = join(), join(SESSION_MS), join()
         group.shared_by(one, two, three)
         four = join()
         group.shared_by(one, two, three, four)
@@ -182,13 +187,20 @@ def test_static_members_crash_and_come_again_without_a_rebalance(
 
 def test_clients_of_many_languages_in_one_group(grouping: Node) -> None:
     with Group(grouping, "mixed") as group:
-        members = [group.join(NAMED[name], "range") for name in RANGE]
+        members = [
+            group.join(
+                NAMED[name],
+                "range",
+                session_ms=SESSION_MS if name == RANGE[1] else LASTING_SESSION_MS,
+            )
+            for name in RANGE
+        ]
         group.shared_by(*members)
         members.pop(0).leave()
         group.shared_by(*members)
         members.pop(0).kill()
         group.shared_by(*members)
-        members.append(group.join(NAMED["java"], "range"))
+        members.append(group.join(NAMED["java"], "range", session_ms=LASTING_SESSION_MS))
         group.shared_by(*members)
         group.finish()
         group.check()
@@ -197,14 +209,14 @@ def test_clients_of_many_languages_in_one_group(grouping: Node) -> None:
 def test_a_group_moves_to_the_new_protocol_online_and_back(grouping: Node) -> None:
     with Group(grouping, "migrated") as group:
         program = NAMED["confluent"]
-        old = [group.join(program, "range") for _ in range(2)]
+        old = [group.join(program, "range", session_ms=LASTING_SESSION_MS) for _ in range(2)]
         group.shared_by(*old)
         new = [group.join(program, "range", protocol="consumer") for _ in range(2)]
         group.shared_by(*old, *new)
         for member in old:
             member.leave()
         group.shared_by(*new)
-        again = group.join(program, "range")
+        again = group.join(program, "range", session_ms=LASTING_SESSION_MS)
         group.shared_by(*new, again)
         for member in new:
             member.leave()
@@ -213,14 +225,15 @@ def test_a_group_moves_to_the_new_protocol_online_and_back(grouping: Node) -> No
         group.check()
 
 
-@pytest.mark.parametrize("assignor", ["sticky", "cooperative-sticky"])
+@pytest.mark.parametrize("assignor", [*in_soak("sticky"), "cooperative-sticky"])
 def test_our_members_beside_javas(grouping: Node, assignor: str) -> None:
     """Either leads in turn, and reads what the other's assignor wrote."""
     with Group(grouping, f"beside-{assignor}") as group:
-        members = [group.join(NAMED["barnabas"], assignor)]
+        members = [group.join(NAMED["barnabas"], assignor, session_ms=LASTING_SESSION_MS)]
         group.shared_by(*members)
         for name in ("java", "barnabas-sync", "java"):
-            members.append(group.join(NAMED[name], assignor))
+            session_ms = SESSION_MS if len(members) == 1 else LASTING_SESSION_MS  # it gets killed
+            members.append(group.join(NAMED[name], assignor, session_ms=session_ms))
             group.shared_by(*members)
         members.pop(0).leave()  # the leader
         group.shared_by(*members)

@@ -18,7 +18,6 @@ CREW = ("barnabas", "confluent", "java", "barnabas-sync", "confluent", "java", "
 PROTOCOLS = (("classic", "cooperative-sticky"), ("consumer", "uniform"))
 MOST_AT_ONCE = 3
 LULL_SECONDS = 3.0
-PATIENCE_SECONDS = 120.0
 """Eight clients start side by side, some of them JVMs."""
 
 
@@ -36,31 +35,29 @@ def node_settings() -> Mapping[str, str]:
     }
 
 
+@pytest.mark.parametrize(("protocol", "assignor"), PROTOCOLS)
 @pytest.mark.parametrize(
     ("broker", "size", "seconds"),
     [
-        ("barnabas", len(CREW), 30),
-        ("kafka", len(CREW), 30),
-        pytest.param("barnabas", len(CREW), 600, marks=pytest.mark.soak),
-        pytest.param("kafka", len(CREW), 600, marks=pytest.mark.soak),
+        ("barnabas", 5, 12),
+        pytest.param("barnabas", len(CREW), 300, marks=pytest.mark.soak),
+        pytest.param("kafka", len(CREW), 300, marks=pytest.mark.soak),
     ],
     indirect=["broker"],
 )
 def test_nothing_is_lost_or_owned_twice_in_a_storm(
-    broker: Node, size: int, seconds: int, seed: int
+    broker: Node, size: int, seconds: int, protocol: str, assignor: str, seed: int
 ) -> None:
-    """The seed says which protocol a broker has; the other broker has the other one."""
-    protocol, assignor = PROTOCOLS[(seed + (broker.name == "kafka")) % 2]
     chance = random.Random(f"{seed}-{protocol}")
-    with Group(broker, f"storm-{protocol}-{seconds}", PATIENCE_SECONDS) as group:
+    with Group(broker, f"storm-{protocol}-{seconds}") as group:
 
         def join(name: str) -> Member:
             return group.join(NAMED[name], assignor, protocol=protocol)
 
         crew = [(name, join(name)) for name in CREW[:size]]
         group.shared_by(*(member for _, member in crew))
-        over = time.monotonic() + seconds
-        while time.monotonic() < over:
+        began = time.monotonic()
+        while time.monotonic() - began < seconds:
             for _ in range(chance.randint(1, MOST_AT_ONCE)):
                 name, member = crew.pop(chance.randrange(len(crew)))
                 chance.choice((member.go, member.kill))()

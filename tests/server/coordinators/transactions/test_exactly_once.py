@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import itertools
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import TracebackType
 
 import pytest
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
 
+from barnabas.admin import NewTopic
 from barnabas.testing.checkers import Event, check_events, check_transformed
 from barnabas.testing.checkers.events import (
     Acked,
@@ -25,10 +24,12 @@ from barnabas.testing.checkers.events import (
     Produced,
 )
 from tests.interop.clients.member import now
-from tests.interop.fixtures import WAIT_SECONDS
 from tests.interop.kafka import KafkaProcess, Node, target_class
 from tests.interop.members import HEARTBEAT_MS, QUICK_GROUPS, SESSION_MS, Member, keep_history
 from tests.interop.programs import NAMED, Program
+from tests.support.sets import in_soak
+from tests.support.topics import create_topics
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
@@ -38,7 +39,6 @@ KEYS = 10
 LOAD_SECONDS = 0.01
 BETWEEN = 400
 """Outputs between one crash and the next."""
-AGAIN_SECONDS = 90.0
 LOOPED = ("barnabas", "barnabas-sync", "confluent", "franz-go", "java")
 
 
@@ -60,10 +60,8 @@ class Pipeline:
         ]
 
     def __enter__(self) -> Pipeline:
-        admin = AdminClient({"bootstrap.servers": self.node.address})
         new = [NewTopic(name, PARTITIONS, 1) for name in (self.source, self.sink)]
-        for made in admin.create_topics(new).values():
-            made.result(WAIT_SECONDS)
+        create_topics(self.node.address, new)
         for thread in self._threads:
             thread.start()
         return self
@@ -159,13 +157,15 @@ class Pipeline:
         return sum(map(len, self.outputs))
 
     def _reach(self, outputs: int) -> None:
-        deadline = time.monotonic() + AGAIN_SECONDS
-        while self._written() < outputs:
+        def state() -> str:
             said = [loop.said() for loop in self.loops if loop is not None]
             written = self._written(), sum(map(len, self.inputs))
-            assert time.monotonic() < deadline, f"{written}\n{said}\n{self.node.log_tail()}"
+            return f"{outputs} outputs: {written}\n{said}\n{self.node.log_tail()}"
+
+        for _ in attempts(state):
+            if self._written() >= outputs:
+                return
             self.keep_running()
-            time.sleep(0.05)
 
     def _load(self) -> None:
         settings = {"bootstrap.servers": self.node.address, "enable.idempotence": True}
@@ -182,7 +182,7 @@ class Pipeline:
                 producer.poll(0)  # or a slow machine would have the longest backlog
             if number % 5 == 0 and self._loaded.wait(LOAD_SECONDS):
                 break
-        assert producer.flush(WAIT_SECONDS) == 0
+        assert producer.flush(PATIENCE_S) == 0
 
     def _delivered(self, error: object, message: Message) -> None:
         assert error is None, error
@@ -248,7 +248,7 @@ def test_the_output_is_exactly_that_of_the_input(durable: Node, name: str, kills
 
 
 @pytest.mark.usefixtures("java")
-@pytest.mark.parametrize("name", ["barnabas", "barnabas-sync"])
+@pytest.mark.parametrize("name", ["barnabas", *in_soak("barnabas-sync")])
 def test_our_loops_are_exact_on_apache_kafka(tmp_path: Path, name: str) -> None:
     """Only loops are killed. A single Kafka 4.4.0 that is killed in PrepareCommit can complete the
     transaction without its markers, and then aborts it together with the producer's next one."""

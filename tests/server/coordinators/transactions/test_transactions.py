@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 
 from barnabas.sync import Admin
 from barnabas.wire.errors import ErrorCode
@@ -21,12 +20,15 @@ from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequestTopics,
 )
 from barnabas.wire.messages.offset_fetch_response import OffsetFetchResponse
-from tests.interop.fixtures import WAIT_SECONDS, MakeTopic
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import HOST, Node
 from tests.interop.kafka_view import look_at_transactions, wait_for_markers
 from tests.interop.seen import ask, loaded
 from tests.interop.swap import DYNAMIC, Swap
 from tests.server.hostile.target import Client
+from tests.support.sets import in_soak
+from tests.support.topics import create_topic
+from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
@@ -44,7 +46,7 @@ def transactional(node: Node, name: str, **settings: object) -> Producer:
     made = Producer(
         {"bootstrap.servers": node.address, "transactional.id": name, **QUIET, **settings}
     )
-    made.init_transactions(WAIT_SECONDS)
+    made.init_transactions(PATIENCE_S)
     return made
 
 
@@ -70,9 +72,9 @@ def read_all(node: Node, topic: str, partitions: int = 1, **settings: object) ->
     consumer.assign([TopicPartition(topic, number, 0) for number in range(partitions)])
     values: list[bytes] = []
     ended: set[int] = set()
-    deadline = time.monotonic() + WAIT_SECONDS
-    while len(ended) < partitions:
-        assert time.monotonic() < deadline
+    for _ in attempts(f"the end of {topic}", pause=0):
+        if len(ended) == partitions:
+            break
         message = consumer.poll(0.5)
         if message is None:
             continue
@@ -90,17 +92,17 @@ def test_committed_transactions_are_read_and_aborted_ones_are_not(
     topic = make_topic(3)
     admin = AdminClient({"bootstrap.servers": each_node.address})
     if topic not in admin.list_topics().topics:
-        admin.create_topics([NewTopic(topic, 3, 1)])[topic].result(WAIT_SECONDS)
+        create_topic(each_node.address, topic, 3)
     made = transactional(each_node, f"tx-{topic}")
     for number in range(6):
         made.begin_transaction()
         for partition in range(3):
             made.produce(topic, b"%d-%d" % (number, partition), partition=partition)
         if number % 3 == 1:
-            made.flush(WAIT_SECONDS)
-            made.abort_transaction(WAIT_SECONDS)
+            made.flush(PATIENCE_S)
+            made.abort_transaction(PATIENCE_S)
         else:
-            made.commit_transaction(WAIT_SECONDS)
+            made.commit_transaction(PATIENCE_S)
     expected = [b"%d-%d" % (n, p) for n in range(6) if n % 3 != 1 for p in range(3)]
     wait_for_markers(each_node, f"tx-{topic}")
     assert sorted(read_all(each_node, topic, 3)) == expected
@@ -113,13 +115,13 @@ def test_an_older_instance_is_fenced(node: Node, make_topic: MakeTopic) -> None:
     old = transactional(node, f"tx-{topic}")
     old.begin_transaction()
     old.produce(topic, b"old", partition=0)
-    old.flush(WAIT_SECONDS)
+    old.flush(PATIENCE_S)
     new = transactional(node, f"tx-{topic}")
     new.begin_transaction()
     new.produce(topic, b"new", partition=0)
-    new.commit_transaction(WAIT_SECONDS)
+    new.commit_transaction(PATIENCE_S)
     with pytest.raises(KafkaException) as failure:
-        old.commit_transaction(WAIT_SECONDS)
+        old.commit_transaction(PATIENCE_S)
     assert failure.value.args[0].fatal()
     wait_for_markers(node, f"tx-{topic}")
     assert read_all(node, topic) == [b"new"]
@@ -130,7 +132,7 @@ def test_offsets_are_committed_with_the_transaction(node: Node, make_topic: Make
     plain = Producer({"bootstrap.servers": node.address})
     for number in range(10):
         plain.produce(source, b"%d" % number, partition=0)
-    assert plain.flush(WAIT_SECONDS) == 0
+    assert plain.flush(PATIENCE_S) == 0
     made = transactional(node, f"tx-{target}")
     group = f"g-{target}"
     for commit, end in ((True, 4), (False, 7), (True, 9)):
@@ -138,7 +140,7 @@ def test_offsets_are_committed_with_the_transaction(node: Node, make_topic: Make
         consumer.subscribe([source])
         read: list[Message] = []
         while not read or read[-1].offset() < end - 1:
-            message = consumer.poll(WAIT_SECONDS)
+            message = consumer.poll(PATIENCE_S)
             assert message is not None
             if not message.error():
                 read.append(message)
@@ -146,17 +148,17 @@ def test_offsets_are_committed_with_the_transaction(node: Node, make_topic: Make
         for message in read:
             made.produce(target, message.value(), partition=0)
         places = [TopicPartition(source, 0, end)]
-        made.send_offsets_to_transaction(places, consumer.consumer_group_metadata(), WAIT_SECONDS)
+        made.send_offsets_to_transaction(places, consumer.consumer_group_metadata(), PATIENCE_S)
         if commit:
-            made.commit_transaction(WAIT_SECONDS)
+            made.commit_transaction(PATIENCE_S)
         else:
-            made.abort_transaction(WAIT_SECONDS)
+            made.abort_transaction(PATIENCE_S)
         consumer.close()
     wait_for_markers(node, f"tx-{target}")
     # What was aborted was read once more: nothing twice, nothing lost.
     assert read_all(node, target) == [b"%d" % number for number in range(9)]
     consumer = reader(node, group)
-    (committed,) = consumer.committed([TopicPartition(source, 0)], WAIT_SECONDS)
+    (committed,) = consumer.committed([TopicPartition(source, 0)], PATIENCE_S)
     assert committed.offset == 9
     consumer.close()
 
@@ -168,11 +170,11 @@ def one_turn(node: Node, turn: int) -> None:
         made.begin_transaction()
         for partition in range(2):
             made.produce("t", f"{name}-{turn}-{partition}".encode(), partition=partition)
-        made.flush(WAIT_SECONDS)
+        made.flush(PATIENCE_S)
         if commit:
-            made.commit_transaction(WAIT_SECONDS)
+            made.commit_transaction(PATIENCE_S)
         elif commit is not None:
-            made.abort_transaction(WAIT_SECONDS)
+            made.abort_transaction(PATIENCE_S)
 
 
 PENDING = {(-1, int(ErrorCode.UNSTABLE_OFFSET_COMMIT))}
@@ -194,9 +196,9 @@ def leave_open(node: Node, turn: int) -> EndTxnRequest:
     # librdkafka can hang in the next call while the group has no coordinator yet.
     with Admin(bootstrap_servers=node.address) as admin:
         admin.list_consumer_group_offsets(["travellers"])
-    made.send_offsets_to_transaction(places, simple.consumer_group_metadata(), WAIT_SECONDS)
+    made.send_offsets_to_transaction(places, simple.consumer_group_metadata(), PATIENCE_S)
     simple.close()
-    assert made.flush(WAIT_SECONDS) == 0
+    assert made.flush(PATIENCE_S) == 0
     with Client((HOST, node.port)) as client:
         asked = DescribeTransactionsRequest(["across"])
         (state,) = ask(client, asked, 0, DescribeTransactionsResponse).transaction_states
@@ -227,16 +229,15 @@ def offsets_of_travellers(node: Node, *, stable: bool) -> set[tuple[int, int]]:
 
 def decided_offsets_of_travellers(node: Node) -> set[tuple[int, int]]:
     """The same once the markers are written: a commit is answered when it is decided."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while (found := offsets_of_travellers(node, stable=True)) == PENDING:
-        assert time.monotonic() < deadline, "the transaction is open"
-        time.sleep(0.05)
+    for _ in attempts("the end of the transaction"):
+        if (found := offsets_of_travellers(node, stable=True)) != PENDING:
+            break
     return found
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("java")
-@pytest.mark.parametrize("clean", [True, False], ids=["stopped", "killed"])
+@pytest.mark.parametrize("clean", [*in_soak(True), False], ids=["stopped", "killed"])
 def test_the_topic_of_transactions_changes_hands(tmp_path: Path, clean: bool) -> None:
     """`__transaction_state` that Kafka wrote is loaded by our node, and the other way round.
 
@@ -249,8 +250,7 @@ def test_the_topic_of_transactions_changes_hands(tmp_path: Path, clean: bool) ->
     for turn, node in enumerate((swap.kafka, swap.ours, swap.kafka, swap.ours)):
         with node:
             if turn == 0:
-                admin = AdminClient({"bootstrap.servers": node.address})
-                admin.create_topics([NewTopic("t", 2, 1)])["t"].result(WAIT_SECONDS)
+                create_topic(node.address, "t", 2)
             else:
                 assert dict(look_at_transactions(node, names)) == seen
             if across is not None:

@@ -14,7 +14,8 @@ from barnabas.server.metadata_store.zookeeper import leadership
 from barnabas.sync import Admin, Consumer
 from barnabas.testing import Broker, Cluster
 from tests.interop.zookeeper.servers import body, shell
-from tests.support.clusters import barnabas, eventually
+from tests.support.clusters import barnabas
+from tests.support.waiting import attempts, eventually
 
 pytestmark = pytest.mark.interop
 
@@ -65,9 +66,9 @@ def _members_come_and_go(cluster, zk, protocol):
         group_protocol=protocol,
     ) as consumer:
         consumer.subscribe(["orders"])
-        deadline = time.monotonic() + 60
-        while not (zk.exists(ids) and zk.get_children(ids)):
-            assert time.monotonic() < deadline
+        for _ in attempts("the member's znode", pause=0):
+            if zk.exists(ids) and zk.get_children(ids):
+                break
             consumer.get_many(timeout_ms=100)
         (member,) = zk.get_children(ids)
         assert body(zk, f"{ids}/{member}")["subscription"] == {"orders": 1}

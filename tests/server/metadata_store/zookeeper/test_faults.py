@@ -123,7 +123,7 @@ def survive(directory, servers, faults):
 
 @pytest.mark.timeout(900)
 def test_nothing_is_lost_doubled_or_reordered(tmp_path):
-    faults = ["kill_controller", "freeze_controller", "kill_zookeeper_leader", "kill_ensemble"]
+    faults = ["kill_controller", "kill_ensemble"]  # the next test has all the others
     survive(tmp_path, 3, faults)
 
 

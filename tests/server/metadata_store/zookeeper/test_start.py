@@ -16,7 +16,8 @@ from barnabas.testing import Broker
 from tests.interop.kafka import HOST, free_port
 from tests.interop.replication.processes import BARNABAS
 from tests.interop.zookeeper.servers import Ensemble, body, shell
-from tests.support.clusters import barnabas, eventually
+from tests.support.clusters import barnabas
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 

@@ -4,7 +4,7 @@ import pytest
 
 from barnabas.testing import Cluster
 from tests.interop.zookeeper.servers import Ensemble, body, shell
-from tests.stored.archives import unpack, until
+from tests.stored.archives import unpack
 from tests.stored.reopening import (
     WITH_LOGINS,
     check_acls,
@@ -13,6 +13,7 @@ from tests.stored.reopening import (
     check_writing,
     login,
 )
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
@@ -27,5 +28,5 @@ def test_three_brokers_of_de954c2d(tmp_path):
             check_writing(login(cluster, "root"))
             check_acls(cluster)
             check_upgrade(cluster)
-            until(lambda: body(tree, "/brokers/topics/deleted"))
+            eventually(lambda: body(tree, "/brokers/topics/deleted"))
             assert body(tree, "/config/topics/prices")["config"]["cleanup.policy"] == "compact"

@@ -16,7 +16,6 @@ import pytest
 from barnabas.admin import NewTopic
 from barnabas.server.coordinators.groups.streams.member import NO_TASKS, Task, Tasks
 from barnabas.server.coordinators.groups.streams.topology import StatusCode
-from barnabas.sync import Admin
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 from barnabas.wire.messages import offset_commit_request as commits
@@ -45,7 +44,8 @@ from tests.server.coordinators.groups.streams.application import (
     word_count,
 )
 from tests.server.hostile.target import Client
-from tests.support.clusters import eventually
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(900)]
 
@@ -99,9 +99,7 @@ class Peer:
 
 
 def prepared(node: Node) -> closing[Peer]:
-    """The coordinator's topic is created last, so the node knows the others by then."""
-    with Admin(bootstrap_servers=node.address) as admin:
-        admin.create_topics([NewTopic(name, count) for name, count in TOPICS.items()])
+    create_topics(node.address, [NewTopic(name, count) for name, count in TOPICS.items()])
     return closing(Peer(node))
 
 

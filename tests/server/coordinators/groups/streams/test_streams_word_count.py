@@ -21,7 +21,9 @@ from tests.interop.kafka import HOST, Node, java_command, java_tool
 from tests.interop.members import QUICK_GROUPS
 from tests.interop.programs import SMALL_HEAP
 from tests.server.clients.word_count import PARTITIONS, Counts, say
-from tests.support.clusters import Member, eventually
+from tests.support.clusters import Member
+from tests.support.topics import create_topics
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java"), pytest.mark.timeout(900)]
 
@@ -107,6 +109,7 @@ def test_a_stopped_classic_application_continues_and_the_tool_resets_and_deletes
     assert group not in tool(node.address, "--list").split()
 
 
+@pytest.mark.soak
 def test_a_word_count_is_exact_while_instances_and_nodes_are_killed(
     tmp_path: Path, seed: int
 ) -> None:
@@ -131,8 +134,7 @@ def test_a_word_count_is_exact_while_instances_and_nodes_are_killed(
             node.launch()
         for node in nodes:
             node.wait_until_serving()
-        with Admin(bootstrap_servers=address) as admin:
-            admin.create_topics([NewTopic(name, PARTITIONS) for name in topics])
+        create_topics(address, [NewTopic(name, PARTITIONS) for name in topics])
         counts = stack.enter_context(closing(Counts(cluster, topics[1])))
 
         def start(number: int) -> subprocess.Popen[bytes]:
