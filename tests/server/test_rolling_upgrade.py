@@ -1,4 +1,4 @@
-"""A cluster of the last release is upgraded node by node, under load."""
+"""A cluster of a release is upgraded node by node, under load."""
 
 from __future__ import annotations
 
@@ -12,14 +12,20 @@ import pytest
 from barnabas.server.metadata.features import MV_LATEST
 from barnabas.server.metadata.releases import levels_at, release_name
 from barnabas.sync import Admin
+from tests.interop.fixtures import absent
 from tests.interop.kafka import CLUSTER_ID, run
-from tests.support.clusters import Load, Member, barnabas, eventually, partitions_of
+from tests.support.clusters import Load, Member, barnabas, partitions_of
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
-RELEASE = "de954c2d"
-RELEASE_LEVEL = 30
+LEVELS = {"c7c208be": 33, "7db2bed1": 33, "de954c2d": 30}
+"""The releases, newest first, and the `metadata.version` with which each formats.
+
+86d7f97 ran only single nodes. tests/stored opens its directory.
+"""
+LAST_RELEASE = next(iter(LEVELS))
 
 
 class Upgradable(Member):
@@ -32,13 +38,23 @@ class Upgradable(Member):
         return [*prefix, *super().command()]
 
 
+@pytest.fixture(
+    params=[
+        pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.soak)
+        for each in LEVELS
+    ]
+)
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture
-def released(tmp_path: Path) -> Path:
+def released(release: str, tmp_path: Path) -> Path:
     done = subprocess.run(
-        ["git", "archive", RELEASE, "src"], cwd=REPOSITORY, capture_output=True, check=False
+        ["git", "archive", release, "src"], cwd=REPOSITORY, capture_output=True, check=False
     )
     if done.returncode:
-        pytest.skip(f"the upgrade is NOT tested: this checkout's history lacks commit {RELEASE}")
+        absent(f"commit {release} in this checkout's history")
     with tarfile.open(fileobj=BytesIO(done.stdout)) as archive:
         archive.extractall(tmp_path / "released", filter="data")
     return tmp_path / "released" / "src"
@@ -50,7 +66,9 @@ def has_levels(member: Member, metadata_version: int) -> bool:
     return all(found[name].level == level for name, level in levels_at(metadata_version).items())
 
 
-def test_levels_stay_until_every_node_is_upgraded(tmp_path: Path, released: Path) -> None:
+def test_no_record_is_lost_and_levels_stay_until_every_node_is_upgraded(
+    tmp_path: Path, release: str, released: Path
+) -> None:
     members = [Upgradable(tmp_path, node_id) for node_id in (1, 2, 3)]
     voters = ",".join(f"{each.node_id}@{each.controller_address}" for each in members)
     servers = ",".join(each.address for each in members)
@@ -75,13 +93,14 @@ def test_levels_stay_until_every_node_is_upgraded(tmp_path: Path, released: Path
         with Load(servers, "orders", 3) as load:
             for member in members:
                 load.flows()
-                barnabas(*upgrade, "-b", servers, ok=False)
+                if LEVELS[release] < MV_LATEST:
+                    barnabas(*upgrade, "-b", servers, ok=False)
                 assert member.stop() == 0
                 member.sources = None
                 member.launch()
                 member.wait_until_serving()
                 eventually(in_sync)
-                assert has_levels(member, RELEASE_LEVEL)
+                assert has_levels(member, LEVELS[release])
             # The last node registers as a controller a moment after it serves.
             eventually(lambda: barnabas(*upgrade, "-b", servers, ok=None).exit_code == 0)
             eventually(lambda: all(has_levels(each, MV_LATEST) for each in members))

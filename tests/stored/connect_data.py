@@ -1,18 +1,21 @@
-"""Runs Connect's workers and sinks and archives what they store: connect_data workers|iceberg COMMIT
+"""Runs Connect's workers and sinks and archives what they store: connect_data KIND COMMIT
 
+The kinds are workers, iceberg and forms.
 Paths are relative to the working directory, so that an archive opens anywhere.
 """
 
 import os
+import sqlite3
 import sys
-import tempfile
+from contextlib import closing
 from pathlib import Path
 
 from barnabas.connect.testing import SinkHarness
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.connect.workers import LocalWorker, distributed
-from tests.stored.archives import NEVER_EXPIRE, pack, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
+from tests.support.waiting import eventually
 
 DISTRIBUTED = {**distributed("workers"), "connector.allowed.paths": "files"}
 STANDALONE = {"offset.storage.file.filename": "connect.offsets", "connector.allowed.paths": "files"}
@@ -58,7 +61,7 @@ def wait_for_sinks(node, count):
             found = admin.list_consumer_group_offsets(groups).values()
             return all([at.offset for at in each.values()] >= [count] for each in found)
 
-        until(committed)
+        eventually(committed)
 
 
 def write_workers():
@@ -78,10 +81,51 @@ def write_workers():
             worker.ask("PUT", "/connectors/paused/pause")
             worker.wait_for("paused", "PAUSED")
             wait_for_sinks(node, 3)
-            until(lambda: worker.offsets("read"))
+            eventually(lambda: worker.offsets("read"))
         with LocalWorker(node.bootstrap_servers, STANDALONE) as worker:
             worker.create("alone", file_source("alone"))
-            until(lambda: worker.offsets("alone"))
+            eventually(lambda: worker.offsets("alone"))
+
+
+FORM_WORKERS = {"standalone": STANDALONE, "distributed": DISTRIBUTED}
+FORMS = ["java", "barnabas"]
+
+
+def table_source(name):
+    """A source under a Java class name, which does not say in which form it writes."""
+    return {
+        "connector.class": "io.confluent.connect.jdbc.JdbcSourceConnector",
+        "connection.url": "jdbc:sqlite:files/shop.db",
+        "mode": "incrementing",
+        "topic.prefix": f"{name}-",
+    }
+
+
+def insert(number):
+    with closing(sqlite3.connect("files/shop.db")) as database, database:
+        database.execute("CREATE TABLE IF NOT EXISTS t (id integer PRIMARY KEY)")
+        database.execute("INSERT INTO t VALUES (?)", (number,))
+
+
+def run_table_source(worker, name, config, last):
+    """Run it until it has stored the offset of the row `last`. Returns its form."""
+    worker.create(name, table_source(name) | config)
+    worker.wait_for(name, "RUNNING")
+    eventually(lambda: [e["offset"].get("incrementing") for e in worker.offsets(name)] == [last])
+    return worker.ask("GET", f"/connectors/{name}/tasks")[1][0]["config"]["output.form"]
+
+
+def write_forms():
+    """Each kind of worker runs a new source, which gets Java's form, and one with the other form."""
+    Path("files").mkdir()
+    insert(1)
+    with Broker(NEVER_EXPIRE, directory="node") as node:
+        for kind, settings in FORM_WORKERS.items():
+            with LocalWorker(node.bootstrap_servers, settings) as worker:
+                for form, config in zip(FORMS, ({}, {"output.form": "barnabas"}), strict=True):
+                    assert run_table_source(worker, f"{kind}-{form}", config, 1) == form
+                    # Without the tasks' configs, only the offset store knows the form.
+                    worker.ask("DELETE", f"/connectors/{kind}-{form}")
 
 
 def write_iceberg():
@@ -99,7 +143,6 @@ def write_iceberg():
 
 if __name__ == "__main__":
     kind, commit = sys.argv[1:]
-    with tempfile.TemporaryDirectory() as folder:
+    with new_archive(f"{kind}-{commit}") as folder:
         os.chdir(folder)
-        {"workers": write_workers, "iceberg": write_iceberg}[kind]()
-        pack(Path(folder), f"{kind}-{commit}")
+        {"workers": write_workers, "iceberg": write_iceberg, "forms": write_forms}[kind]()

@@ -1,7 +1,8 @@
 """Archives the directory of a node that was killed with SIGKILL: journal_data COMMIT
 
 `contents.json` has the `records` that the node acknowledged, and the `synced` size of each segment
-whose tail was durable in the journal alone. A power cut may take such a tail away.
+whose tail was durable in the journal alone. A power cut may take such a tail away. Since version 2
+of the journal, the kill itself leaves some of them unwritten.
 
 Which writes go through the journal depends on timing, so the script tries until the tails have
 plain and transactional records, a group's offset and the state of a transaction.
@@ -20,8 +21,9 @@ from contextlib import ExitStack, contextmanager
 
 from barnabas.admin import NewTopic, OffsetAndMetadata
 from barnabas.sync import Admin, Producer
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import BARNABAS, offsets, send
+from tests.support.waiting import eventually
 
 TOPICS = {"events": 72, "payments": 6, "rolled": 2, "ticks": 3}
 EVENTS, PAYMENTS, ROLLED, TICKS = ([(t, n) for n in range(count)] for t, count in TOPICS.items())
@@ -88,7 +90,9 @@ def _fill(client, stack):
             each.send_offsets_to_transaction({EVENTS[0]: number}, "transactional")
             if name != "open":
                 each.commit_transaction() if name == "committed" else each.abort_transaction()
-                until(lambda n=name: admin.describe_transactions([n])[n].state == TRANSACTIONS[n])
+                eventually(
+                    lambda n=name: admin.describe_transactions([n])[n].state == TRANSACTIONS[n]
+                )
         admin.alter_consumer_group_offsets("readers", {EVENTS[0]: OffsetAndMetadata(4, "")})
     assert set(offsets(client, PAYMENTS).values()) == {7}
     for turn in range(3):
@@ -96,17 +100,25 @@ def _fill(client, stack):
     return records
 
 
+def journal_entries(data):
+    """The entries of a journal of either version, oldest first."""
+    from barnabas.server.log import journal
+
+    files = [path.read_bytes() for path in data.glob("barnabas*.journal")]
+    if len(files) > 1:
+        files.sort(key=journal.generation_of)
+    return [entry for content in files for entry in journal.read_frames(content)]
+
+
 def _synced_sizes(data):
     """Follows each active segment back from its end, for as long as the journal has its bytes."""
-    from barnabas.server.log.journal import read_frames
-
     sizes = {}
-    for entry in reversed(list(read_frames((data / "barnabas.journal").read_bytes()))):
+    for entry in reversed(journal_entries(data)):
         name = f"{entry.name}/{entry.base_offset:020}.log"
         active = data / name == max((data / entry.name).glob("*.log"))
-        end = sizes.get(name, (data / name).stat().st_size)
-        if active and entry.position + len(entry.data) == end:
-            sizes[name] = entry.position
+        reached = entry.position + len(entry.data)
+        if active and reached >= sizes.get(name, (data / name).stat().st_size):
+            sizes[name] = min(entry.position, (data / name).stat().st_size)
     return dict(sorted(sizes.items()))
 
 
@@ -115,9 +127,14 @@ def _all_kinds_are_unsynced(data, synced):
         "__consumer_offsets": b"readers",
         "__transaction_state": b"open",
         "events": b"plain",
-        "payments": b"committed",
+        # In version 2 an abort marker goes to the segment, and syncs all that is before it.
+        "payments": b"committed" if (data / "barnabas.journal").exists() else b"open",
     }
-    tails = {name: (data / name).read_bytes()[size:] for name, size in synced.items()}
+    tails = dict.fromkeys(synced, b"")
+    for entry in journal_entries(data):
+        name = f"{entry.name}/{entry.base_offset:020}.log"
+        if name in synced and entry.position >= synced[name]:
+            tails[name] += entry.data
     return all(
         any(name.startswith(topic) and text in tail for name, tail in tails.items())
         for topic, text in wanted.items()

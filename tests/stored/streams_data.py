@@ -13,8 +13,9 @@ from barnabas.serialization import String
 from barnabas.streams import KafkaStreams, StreamsBuilder, TimeWindows
 from barnabas.sync import Producer
 from barnabas.testing import Broker
-from tests.stored.archives import NEVER_EXPIRE, new_archive, until
+from tests.stored.archives import NEVER_EXPIRE, new_archive
 from tests.stored.clients import TIME_MS, client_of, read
+from tests.support.waiting import eventually
 
 PAGES = ["cart", "help", "home", "shop"]
 
@@ -24,13 +25,13 @@ def second_of(window):
     return (window.start_ms - TIME_MS) // 1000
 
 
-def application(client, state, **options):
-    """Counts the clicks on each page in windows of ten seconds."""
+def application(client, state, seconds=10, **options):
+    """Counts the clicks on each page in windows of so many seconds."""
     builder = StreamsBuilder()
     (
         builder.stream("clicks", key=String(), value=String())
         .group_by(lambda _user, page: page, key=String())
-        .windowed_by(TimeWindows(timedelta(seconds=10)), emit="on_window_close")
+        .windowed_by(TimeWindows(timedelta(seconds=seconds)), emit="on_window_close")
         .count(store="per-page")
         .to_stream()
         .map(lambda window, count: (window.key, f"{second_of(window)}:{count}"))
@@ -62,7 +63,7 @@ def check_counts(client, *expected):
     def results():
         return read(client, [("counts", 0)], committed=True)
 
-    until(lambda: len(results()) >= len(PAGES) * len(expected))
+    eventually(lambda: len(results()) >= len(PAGES) * len(expected))
     found = results()
     by_page = {page: tuple(row.value for row in found if row.key == page) for page in PAGES}
     assert by_page == dict.fromkeys(PAGES, expected), by_page

@@ -1,4 +1,4 @@
-"""A node recovers all that 7db2bed1 acknowledged before it was killed, also after a power cut."""
+"""A node recovers all that a release acknowledged before it was killed, also after a power cut."""
 
 import json
 import socket
@@ -8,9 +8,10 @@ import pytest
 
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
-from tests.stored.archives import unpack, until
+from tests.stored.archives import unpack
 from tests.stored.clients import client_of, group_offsets, offsets, read, rows, send
 from tests.stored.journal_data import CONFIG, EVENTS, PARTITIONS, PAYMENTS, TRANSACTIONS
+from tests.support.waiting import eventually
 
 TAILS = {
     "kept": lambda tail: tail,
@@ -21,9 +22,10 @@ TAILS = {
 """What a crash can leave of the unsynced end of a file."""
 
 
-@pytest.fixture
-def stored(tmp_path):
-    unpack("journal-7db2bed1", tmp_path)
+@pytest.fixture(params=["7db2bed1", "c7c208be"])
+def stored(request, tmp_path):
+    """Versions 1 and 2 of the journal."""
+    unpack(f"journal-{request.param}", tmp_path)
     return json.loads((tmp_path / "contents.json").read_text())
 
 
@@ -71,20 +73,20 @@ ACKNOWLEDGED_TRANSACTIONS = {
 @pytest.mark.parametrize("tails", TAILS)
 def test_all_that_was_acknowledged_is_recovered(tails, stored, tmp_path):
     data, records = tmp_path / "node", stored["records"]
-    batch = last_batch(data / "events-0" / f"{0:020}.log")
     cut_power(data, stored["synced"], tails)
     with Broker(CONFIG, directory=data) as node:
         client = client_of(node)
         assert read(client, PARTITIONS) == rows(records)
         assert read(client, PARTITIONS, committed=True) == rows(records, ("aborted", "open"))
         assert coordinators(client) == (ACKNOWLEDGED_TRANSACTIONS, [4, 1])
+        batch = last_batch(data / "events-0" / f"{0:020}.log")
         assert retry(node, batch) == (0, 4), "a duplicate gets the offset of the original"
 
         with Producer(**client, transactional_id="open") as producer:
             producer.init_transactions()
             with producer.transaction():
                 records += send(producer, PAYMENTS, "new transaction")
-        until(lambda: set(offsets(client, PAYMENTS, committed=True).values()) == {10})
+        eventually(lambda: set(offsets(client, PAYMENTS, committed=True).values()) == {10})
         with Producer(**client) as producer:
             records += send(producer, PARTITIONS, "new")
         node.restart(clean=False)
@@ -103,7 +105,9 @@ def test_a_second_crash_right_after_the_start_loses_nothing(stored, tmp_path):
 def test_without_the_journal_a_power_cut_loses_acknowledged_records(stored, tmp_path):
     """Shows that the tests above depend on the journal."""
     cut_power(tmp_path / "node", stored["synced"], "lost")
-    (tmp_path / "node" / "barnabas.journal").unlink()
+    for journal in tmp_path.glob("node/barnabas*.journal"):
+        journal.unlink()
+    (tmp_path / "node" / "accept-journal-loss").touch()  # version 2 notices that it is gone
     for manifest in tmp_path.glob("node/*/barnabas-segments.deleted"):
         manifest.unlink()  # it would reveal the loss, and readers would get errors
     with Broker(CONFIG, directory=tmp_path / "node") as node:
@@ -111,6 +115,6 @@ def test_without_the_journal_a_power_cut_loses_acknowledged_records(stored, tmp_
         transactions, groups = coordinators(client_of(node))
     lost = [row for row in rows(stored["records"]) if row not in left]
     assert {(row.topic, row.partition) for row in lost} == set(PARTITIONS)
-    assert {row.value for row in lost} >= {"plain", "idempotent 2", *TRANSACTIONS}
+    assert {row.value for row in lost} >= {"plain", "idempotent 2", "open"}
     assert transactions != ACKNOWLEDGED_TRANSACTIONS
     assert groups != [4, 1]

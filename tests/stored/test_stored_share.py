@@ -1,14 +1,17 @@
-"""A share group goes on from the state that 7db2bed1 stored."""
+"""A share group goes on from the state that a release stored."""
 
 import json
+import time
 
 import pytest
 
-from barnabas.sync import Admin, ShareConsumer
+from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
-from tests.stored.archives import unpack, until
-from tests.stored.clients import barnabas, client_of, read, rows
+from tests.stored.archives import unpack
+from tests.stored.clients import barnabas, client_of, read, rows, send
+from tests.stored.delays_data import DAY_MS
 from tests.stored.share_data import CONFIG, JOBS, LETTERS, take
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -34,7 +37,7 @@ def test_only_unfinished_jobs_are_delivered_and_their_counts_go_on(node, tmp_pat
         assert [(job.offset, job.delivery_count) for job in jobs] == [(2, 2), (5, 3), (8, 1)] * 2
         for job in jobs:
             queue.release(job) if job.offset == 5 else queue.accept(job)
-    until(lambda: progress(client) == [(9, 0)] * 2)
+    eventually(lambda: progress(client) == [(9, 0)] * 2)
     node.restart()
     assert progress(client) == [(9, 0)] * 2
     letters = sorted((row.key, row.value) for row in read(client, LETTERS))
@@ -47,3 +50,18 @@ def test_the_dead_letters_are_redriven(node):
     assert sorted((row.key, row.value, row.headers["é"]) for row in again) == [
         (f"jobs {p}", f"job {n}", f"job {n}") for p in (0, 1) for n in (4, 6)
     ]
+
+
+@pytest.mark.parametrize(("days", "due"), [(0.5, []), (1.5, [0]), (2.5, [0, 1])])
+def test_the_delayed_jobs_of_c7c208be_come_when_they_are_due(days, due, tmp_path, monkeypatch):
+    unpack("delays-c7c208be", tmp_path)
+    written_ms = json.loads((tmp_path / "contents.json").read_text())["written_ms"]
+    true_time = time.time_ns
+    shift_ns = int(written_ms + days * DAY_MS) * 1_000_000 - true_time()
+    monkeypatch.setattr(time, "time_ns", lambda: true_time() + shift_ns)
+    with Broker(CONFIG, directory=tmp_path / "node") as node:
+        with Producer(**client_of(node)) as producer:
+            send(producer, JOBS[:1], "new")
+        # Jobs are handed out in order, so whatever is due comes no later than the new one.
+        with ShareConsumer("jobs", **client_of(node), group_id="workers") as queue:
+            assert [job.offset for job in take(queue, len(due) + 1)] == [*due, 3]
