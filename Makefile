@@ -29,13 +29,15 @@ KIND = $(patsubst sim,simulated,$(filter sim interop,$(PART)))
 select = -m "$(1)$(if $(KIND), and $(KIND))" tests/$(if $(KIND),,$(PART)) --ignore tests/project/test_tidy.py
 PARALLEL := --numprocesses auto --dist worksteal
 QUICK := not (slow or interop or soak)
-# What runs again on each kind of installation: records through real nodes, and the client.
-SHIPPED := -m "not (interop or soak)" tests/cli/test_commands.py tests/server/controller/test_failover.py \
-  tests/stored/test_stored_journal.py tests/records tests/client --ignore tests/client/test_hostile_broker.py
+# What runs again on each kind of installation: the code that depends on the build or on the Python,
+# and records through the producer, a node and the consumer.
+SHIPPED := -m "not (interop or soak)" tests/records tests/client/producer tests/client/consumer \
+  tests/client/test_encoded_records.py tests/client/test_record_formats.py tests/cli/test_commands.py \
+  tests/stored/test_stored_journal.py tests/streams/topology/test_plain_json.py tests/streams/deployment/test_bytecode.py
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format docs interop interop-setup bench soak demo dist lock clean
+.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format docs interop interop-setup record bench soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -58,7 +60,7 @@ test-all: interop-setup ## Both of these; with PART=streams, all tests of one pa
 test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installed without a compiler
 	BARNABAS_KERNELS=plain $(PYTEST) $(PARALLEL) $(SHIPPED) $(ARGS)
 
-test-newest: ## Nodes and the client from a wheel, on the newest Python of conda-forge
+test-newest: ## Nodes and the client from a wheel, on the newest Python (pinned in tools/newest_python.sh)
 	@tools/newest_python.sh
 	$(CACHE)/newest/bin/python -m pytest $(PARALLEL) $(SHIPPED) $(ARGS)
 
@@ -82,6 +84,9 @@ interop: interop-setup ## Other languages' clients, Kafka's tools, a real Apache
 
 interop-setup: $(VENV)/.dev
 	@tests/interop/setup.sh
+
+record: interop-setup ## Ask the pinned Java programs again, and write tests/interop/recordings (PART=…)
+	$(PYTEST) --numprocesses auto --dist loadfile --record $(call select,recorded) $(ARGS)
 
 bench: interop-setup ## Measure beside Apache Kafka and others, and write benchmarks/RESULTS.md (ARGS=node: one part)
 	@$(BIN)/python -m compileall -q src
@@ -154,7 +159,7 @@ $(VENV)/.flights $(VENV)/.examples: $(VENV)/.%: requirements/%.txt $(VENV)/.run
 	@$(PIP) install --require-hashes -r $<
 	@touch $@
 
-setup test test-rest test-all interop bench soak demo: kernels
+setup test test-rest test-all interop record bench soak demo: kernels
 
 $(CACHE)/uv-$(UV_VERSION)/bin/uv:
 	@$(PYTHON) -m venv $(CACHE)/uv-$(UV_VERSION)

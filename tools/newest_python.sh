@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Into .cache/newest: the newest Python of conda-forge, with Barnabas installed as a user installs
-# it, and what the tests of `make test-newest` import. Remove the folder to look for a newer Python.
+# Into .cache/newest: the newest Python from conda-forge, with Barnabas installed as a user installs
+# it, and what the tests of `make test-newest` import. The version is pinned, so that a new release
+# of Python cannot fail a commit that has not changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+python_version=3.15.1
 home=$PWD/.cache/newest
 pip=("$home/bin/python" -m pip --disable-pip-version-check --quiet install --root-user-action ignore)
 
@@ -11,7 +13,7 @@ if [ ! "$home/.made" -nt requirements/dev.txt ] || [ ! "$home/.made" -nt tools/n
     { echo "The newest Python comes from conda-forge: install micromamba first." >&2; exit 1; }
   echo "Installing the newest Python"
   rm -rf "$home"
-  micromamba create -q -y -p "$home" -c conda-forge python pip librdkafka=2.14 </dev/null >/dev/null
+  micromamba create -q -y -p "$home" -c conda-forge "python=$python_version" pip librdkafka=2.14 </dev/null >/dev/null
   "${pip[@]}" --no-compile --require-hashes -r requirements/run.txt
   # confluent-kafka's wheels come months after a Python, so it is built against that librdkafka.
   sed -n '/^confluent-kafka/d; s/^\([a-z].*\) \\$/\1/p' requirements/dev.txt >"$home/pins.txt"
@@ -22,10 +24,10 @@ if [ ! "$home/.made" -nt requirements/dev.txt ] || [ ! "$home/.made" -nt tools/n
     opentelemetry-sdk protobuf pyarrow pydantic starlette uvicorn
   touch "$home/.made"
 fi
-sources=$(find pyproject.toml hatch_build.py src -type f ! -name '*.pyc' -exec cksum {} + | sort | cksum)
+sources=$(find pyproject.toml hatch_build.py src -type f ! -name '*.pyc' ! -path '*/_native/*' -exec cksum {} + | sort | cksum)
 if [ "$(cat "$home/.made")" != "$sources" ]; then
   BARNABAS_KERNELS=compiled "${pip[@]}" --no-deps --no-build-isolation --force-reinstall .
+  "$home/bin/python" -I tools/try_installed.py compiled
   echo "$sources" >"$home/.made"
 fi
-"$home/bin/barnabas" --version | grep -x 'kernels: compiled'
 "$home/bin/python" --version
