@@ -100,6 +100,18 @@ def test_it_is_an_async_context_manager_too() -> None:
     assert asyncio.run(main()).startswith("127.0.0.1:")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a port")
+def test_its_port_is_not_given_away_while_it_is_stopped() -> None:
+    with Broker() as broker, socket.socket() as other:
+        address = ("127.0.0.1", broker.port)
+        broker.stop()
+        with pytest.raises(OSError, match="in use"):
+            other.bind(address)
+        assert broker.start().port == address[1]
+    with socket.socket() as other:
+        other.bind(address)
+
+
 def test_what_keeps_it_from_starting_is_raised() -> None:
     with Broker() as one:
         taken = Broker(port=one.port)

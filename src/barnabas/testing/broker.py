@@ -26,6 +26,7 @@ from barnabas.testing.faults import Faults
 from barnabas.testing.links import NodeNetwork
 from barnabas.testing.memory_disk import MemoryDisk
 from barnabas.testing.node_ports import hurry, open_node_ports, release_as_killed
+from barnabas.testing.reserved_port import ReservedPort
 from barnabas.testing.virtual.advance import Advance
 from barnabas.testing.virtual.clock import VirtualTime
 from barnabas.testing.virtual.watched import Watch
@@ -93,6 +94,7 @@ class Broker:
         self._advance: Advance | None = None
         self._disk = None if directory is not None else _fresh_disk(self._watch)
         self._port = port
+        self._reserved: ReservedPort | None = None
         report = support.check(self._properties())
         if report.errors:
             raise ConfigError(*report.errors)
@@ -124,6 +126,9 @@ class Broker:
     def _launch(self) -> None:
         if self._thread is not None:
             raise RuntimeError("this broker runs already")
+        if self._port == 0 and "listeners" not in self._overrides:
+            self._reserved = ReservedPort(HOST)
+            self._port = self._reserved.port
         started = self._started = Future()
         self._loop = new_event_loop()
         self._ended = self._loop.create_future()
@@ -188,12 +193,14 @@ class Broker:
 
     def __exit__(self, *exc_info: object) -> None:
         self.stop()
+        if self._reserved is not None:
+            self._reserved.release()
 
     async def __aenter__(self) -> Broker:
         return await asyncio.to_thread(self.start)
 
     async def __aexit__(self, *exc_info: object) -> None:
-        await asyncio.to_thread(self.stop)
+        await asyncio.to_thread(self.__exit__)
 
     @property
     def port(self) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +17,7 @@ from barnabas.server.storage.directories import new_id
 from barnabas.testing.broker import HOST, Broker
 from barnabas.testing.configs import as_properties
 from barnabas.testing.links import Links
+from barnabas.testing.reserved_port import ReservedPort
 from barnabas.testing.topics import create_topic, delete_topic
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -79,7 +79,7 @@ class Cluster:
         self._directory = None if directory is None else Path(directory)
         self._size = nodes
         self._links = Links()
-        self._reserved: list[socket.socket] = []
+        self._reserved: list[ReservedPort] = []
         self._members: dict[int, Broker] = {}
         self._ports: dict[int, int] = {}
         #: The id of the cluster.
@@ -100,15 +100,10 @@ class Cluster:
 
     def _reserve(self, node_id: int) -> int:
         """Pick a free port and keep it bound, so that it stays available while its node is down."""
-        holder = socket.socket()
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind((HOST, 0))
-        port: int = holder.getsockname()[1]
-        self._reserved.append(holder)
-        self._links.owners[port] = node_id
-        if not _CAN_LISTEN_ON_BOUND_PORT:
-            holder.close()
-        return port
+        reserved = ReservedPort(HOST)
+        self._reserved.append(reserved)
+        self._links.owners[reserved.port] = node_id
+        return reserved.port
 
     def _add(self, node_id: int, own: Mapping[str, str], *, is_broker: bool) -> None:
         if is_broker:
@@ -197,8 +192,8 @@ class Cluster:
         with ThreadPoolExecutor(len(self._members) or 1) as pool:
             # No node remains to take over partitions, so skip the handover.
             list(pool.map(lambda member: member._stop(hand_over=False), self._members.values()))
-        for holder in self._reserved:
-            holder.close()
+        for reserved in self._reserved:
+            reserved.release()
 
     def __enter__(self) -> Cluster:
         try:
@@ -374,10 +369,6 @@ class Cluster:
 
     def _everywhere(self, holds: Callable[[MetadataImage], bool], what: str) -> None:
         _wait(lambda: all(holds(self._image(each)) for each in self._connected()), what)
-
-
-_CAN_LISTEN_ON_BOUND_PORT = hasattr(socket, "SO_DOMAIN")
-"""Linux lets a socket listen on a port that another has bound without listening."""
 
 
 def _cluster_id(directory: Path | None) -> str:
