@@ -37,6 +37,7 @@ WORDS = [
     (lambda v: v is not None and v["n"] > LIMIT, {"n", 7, "COMPARE_OP >"}),
     (lambda v: not any(i.bad for i in v[1:]), {"not", "any", "bad", 1}),
     (lambda v: city(v) not in {"a", "b"}, {"city", "a", "b", "CONTAINS_OP 1"}),
+    (lambda v: v[-1] + "", {-1, "", "BINARY_OP 0"}),
     (lambda v: round(v % 5, ndigits=2), {"round", "BINARY_OP 6", 5, "ndigits", 2}),
 ]
 

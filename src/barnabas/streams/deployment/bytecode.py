@@ -24,6 +24,8 @@ _DEPTH: Final = 8
 _MAX_ITEMS: Final = 100
 _METHODS: Final = frozenset({*dir(dict), *dir(str), *dir(bytes), *dir(list)})
 _CONSTANTS: Final = ("LOAD_CONST", "RETURN_CONST", "LOAD_SMALL_INT", "KW_NAMES")
+_COMMON_LITERALS: Final = {repr(each): each for each in (None, "", True, False, -1)}
+"""Python 3.15 loads these by number, and earlier versions as constants."""
 _VARIABLES: Final = ("LOAD_GLOBAL", "LOAD_DEREF", "LOAD_FAST")
 _ATTRIBUTES: Final = ("LOAD_ATTR", "LOAD_METHOD")
 _SCALARS: Final = (str, bytes, int, float, Decimal, date, timedelta, re.Pattern)
@@ -62,6 +64,8 @@ def _instructions(code: CodeType) -> list[dis.Instruction]:
     for each in dis.get_instructions(code):
         if each.opname == "KW_NAMES":
             found.append(each._replace(argval=code.co_consts[each.arg or 0]))
+        elif each.opname == "LOAD_COMMON_CONSTANT" and each.argrepr in _COMMON_LITERALS:
+            found.append(each._replace(opname="LOAD_CONST", argval=_COMMON_LITERALS[each.argrepr]))
         elif isinstance(each.argval, CodeType):
             found += _instructions(each.argval)
         elif each.opname != "EXTENDED_ARG":
