@@ -149,7 +149,11 @@ class File(Protocol):
         """Cut or zero-extend to `size`."""
 
     def sync(self) -> None:
-        """fdatasync. After an error the file must be abandoned, never synced again."""
+        """fdatasync. After an error the file must be abandoned, never synced again.
+
+        The lost bytes may stay readable, also for the next process, and no sync writes them. So bytes
+        that are found after a crash count as durable only once they have been written again.
+        """
 
     def close(self) -> None:
         """Close; harmless twice."""

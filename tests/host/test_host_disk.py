@@ -10,7 +10,6 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,7 +19,6 @@ from barnabas.host.files.disk import HostDisk
 from barnabas.host.files.file import ASKED_BYTES, SCRATCH_BYTES, SEEN_NS, HostFile
 from barnabas.host.files.file_region import SPANS_MAX, HostFileRegion
 from barnabas.host.files.page_cache import AHEAD_BYTES
-from barnabas.host.files.sync import SYNCFS_MIN_FILES, GroupSync, load_syncfs
 from barnabas.ports import Buffer
 
 
@@ -80,43 +78,6 @@ def test_group_sync_raises_once_and_syncs_the_others(
     disk.sync_files([files[0], files[2]])
 
 
-def test_failed_syncfs_marks_every_file(
-    disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    files = make_files(disk, tmp_path, SYNCFS_MIN_FILES)
-
-    def syncfs(fd: int) -> None:
-        assert fd == files[0].fileno()
-        raise OSError(errno.EIO, "Input/output error")
-
-    monkeypatch.setattr(disk._group_sync, "_syncfs", syncfs)
-    disk._group_sync._trusted[files[0].device] = True
-    with pytest.raises(OSError, match="Input/output error"):
-        disk.sync_files(files)
-    for file in files:
-        with pytest.raises(OSError, match="earlier sync"):
-            file.sync()
-
-
-def test_forbidden_syncfs_falls_back(
-    disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    files = make_files(disk, tmp_path, SYNCFS_MIN_FILES)
-    asked: list[int] = []
-
-    def syncfs(fd: int) -> None:
-        asked.append(fd)
-        raise OSError(errno.EPERM, "Operation not permitted")
-
-    monkeypatch.setattr(disk._group_sync, "_syncfs", syncfs)
-    disk._group_sync._trusted[files[0].device] = True
-    calls = fail_syncs(monkeypatch, set())
-    disk.sync_files(files)
-    disk.sync_files(files)
-    assert len(asked) == 1
-    assert len(calls) == 2 * len(files)
-
-
 def test_one_thread_syncs_one_by_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = HostDisk(sync_threads=1)
     files = make_files(disk, tmp_path, 4)
@@ -124,38 +85,6 @@ def test_one_thread_syncs_one_by_one(tmp_path: Path, monkeypatch: pytest.MonkeyP
     disk.sync_files(files)
     assert calls == [file.fileno() for file in files]
     assert disk._group_sync._pool is None
-
-
-def test_volumes_are_synced_separately(monkeypatch: pytest.MonkeyPatch) -> None:
-    groups: list[list[int]] = []
-
-    class Stub:
-        def __init__(self, device: int) -> None:
-            self.device = device
-
-        def check_not_failed(self) -> None:
-            """Never failed."""
-
-    def note(_self: GroupSync, files: list[Stub]) -> OSError | None:
-        groups.append([file.device for file in files])
-        return OSError(errno.EIO, "second volume") if files[0].device == 2 else None
-
-    monkeypatch.setattr(GroupSync, "_sync_volume", note)
-    stubs: Any = [Stub(device) for device in (1, 2, 1, 3, 2)]
-    with pytest.raises(OSError, match="second volume"):
-        GroupSync(2).sync(stubs)
-    assert groups == [[1, 1], [2, 2], [3]]
-
-
-@pytest.mark.parametrize(
-    ("release", "trusted"), [("6.1.0", True), ("5.17.0-x", True), ("5.15.9", False), ("odd", False)]
-)
-def test_old_kernels_do_not_report_syncfs_errors(
-    release: str, trusted: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("barnabas.host.files.sync.platform.release", lambda: release)
-    monkeypatch.setattr("barnabas.host.files.sync.sys.platform", "linux")
-    assert (load_syncfs() is not None) == trusted
 
 
 def test_short_writes_are_continued(

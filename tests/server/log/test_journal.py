@@ -271,6 +271,20 @@ def test_a_failed_sync_of_the_journal_takes_the_directory_offline(pair: Pair) ->
     assert all(log.offline is not None and log.durable_offset == 1 for log in pair.logs)
 
 
+@pytest.mark.parametrize("chance", range(5))
+def test_a_failed_sync_of_a_segment_then_a_restart_then_a_power_cut(pair: Pair, chance) -> None:
+    pair.disk.random.seed(chance)
+    pair.both([b"a"])
+    acknowledged = [read_all(log) for log in pair.logs]
+    pair.disk.faults.rules.append(DiskFault("sync", path=names.LOG))
+    pair.world.manager.writer.flush(pair.logs[0], lambda _: None)
+    pair.world.settle()
+    assert pair.logs[0].offline is not None
+    pair.disk.kill()
+    assert read_all(World(pair.disk).open("t")) == acknowledged[0]
+    assert [read_all(log) for log in pair.new_start()] == acknowledged
+
+
 def test_a_deleted_log_leaves_nothing_in_the_journal(pair: Pair) -> None:
     pair.world.manager.delete("t", 0, lambda _: None)
     pair.world.settle()

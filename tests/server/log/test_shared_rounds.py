@@ -12,7 +12,7 @@ from barnabas.server.log.directory import BadDirectory, LogDirectory
 from barnabas.server.log.read import bytes_between
 from barnabas.server.log.tail import AGE_MS
 from barnabas.server.log.timestamps import by_timestamp
-from barnabas.testing.sim import SimDisk
+from barnabas.testing.sim import DiskFault, SimDisk
 from tests.server.log.world import NOW, World, append, batch, fetch, read_all
 
 LOGS = 4
@@ -123,9 +123,26 @@ class Run:
         self.disk.unlink("/logs/barnabas.journal")
         LogDirectory(self.disk, "/logs").mark_clean(1)
 
+    def fail_a_sync(self, at):
+        """The node stops and is started again, with the page cache that the failure has left."""
+        if self.draw.random() < 0.3:
+            self.world.settle()
+            self.disk.fail_writeback(self.logs[at].segments[-1].file(names.LOG))
+        else:
+            self.disk.faults.rules.append(DiskFault("sync", skip=self.draw.randrange(3)))
+        while self.logs[at].offline is None:
+            self.produce(at)
+            self.writer.flush(self.logs[at], lambda _: None)
+            self.world.settle()
+        self.restart("kill", "durable_offset")
+        self.restart("lose_unsynced", "durable_offset")
+
     def crash(self, _):
         how = self.draw.choice(["kill", "kill", "lose_unsynced", "power_loss", "stop"])
         end = {"kill": "written_offset", "stop": "end_offset"}.get(how, "durable_offset")
+        self.restart(how, end)
+
+    def restart(self, how, end):
         promised = [getattr(log, end) for log in self.logs]
         self.journal_rounds += self.writer.journal_rounds
         if how == "stop":
@@ -155,6 +172,7 @@ ACTIONS = {
     Run.truncate: 1,
     Run.replace: 1,
     Run.crash: 3,
+    Run.fail_a_sync: 1,
 }
 
 

@@ -234,6 +234,20 @@ def test_failed_sync_drops_the_pages_and_is_not_retried() -> None:
     assert disk.open("/d/f").pread(9, 0) == durable
 
 
+def test_a_failed_writeback_is_reported_once_even_to_the_next_process() -> None:
+    disk = small_disk(3)
+    disk.open("/d/f").pwritev([b"abc"], 0)
+    disk.fail_writeback("/d/f")
+    disk.kill()
+    with pytest.raises(OSError, match="Input/output error"):
+        disk.open("/d/f").sync()
+    again = disk.open("/d/f")
+    again.pwritev([again.pread(9, 0)], 0)
+    again.sync()
+    disk.power_loss()
+    assert disk.open("/d/f").pread(9, 0) == b"abc"
+
+
 def test_failed_sync_loses_data_for_some_seeds() -> None:
     def lossy(seed: int) -> bytes:
         disk = small_disk(seed)

@@ -34,12 +34,7 @@ class HostDisk:
         Raises FileNotFoundError, IsADirectoryError, PermissionError or another OSError.
         """
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
-        fd = os.open(path, flags, FILE_MODE)
-        try:
-            return HostFile(fd, path, self._scratch)
-        except BaseException:
-            os.close(fd)
-            raise
+        return HostFile(os.open(path, flags, FILE_MODE), path, self._scratch)
 
     def exists(self, path: str) -> bool:
         """Whether a file or directory is there."""

@@ -92,7 +92,6 @@ class HostFile:
         "_scratch",
         "_seen",
         "_seen_ns",
-        "device",
     )
 
     def __init__(self, fd: int, path: str, scratch: ScratchPool) -> None:
@@ -105,8 +104,6 @@ class HostFile:
         self._seen_ns = 0
         #: When to check ahead again after a check that found nothing.
         self._look_on_ns = 0
-        self.device = os.fstat(fd).st_dev
-        """Number of the volume it lives on."""
 
     @property
     def path(self) -> str:
@@ -266,17 +263,13 @@ class HostFile:
         try:
             sync_data(self._fd)
         except OSError as error:
-            self.mark_failed(error)
+            self._failed = error
             raise
 
     def check_not_failed(self) -> None:
         """Raise OSError when an earlier sync of this file failed."""
         if self._failed is not None:
             raise OSError(self._failed.errno, "an earlier sync of this file failed", self._path)
-
-    def mark_failed(self, error: OSError) -> None:
-        """Remember that a sync which covered this file failed."""
-        self._failed = error
 
     def close(self) -> None:
         """Close; harmless twice."""

@@ -45,7 +45,7 @@ looks whole."""
 
 
 def restore(disk: Disk, directory: str, neighbours: Sequence[str], *, clean: bool) -> None:
-    """Write what the segments lack, sync them, and empty the journal. One that cannot be restored
+    """Write the journal into the segments, sync them, and empty the journal. One that cannot be restored
     in full is kept under another name, and logged. If it has lost synced records, that takes the
     operator's consent: without it `LogDamaged` is raised, and the journal stays.
     `neighbours` are log directories to which a partition may have been moved by hand. `clean`: the
@@ -171,9 +171,7 @@ def _restore_all(
                 for entry in _joined(some):
                     if not _put_back(files[-1], entry):
                         break
-            disk.sync_files(
-                files
-            )  # also where nothing was missing: it may be in the page cache alone
+            disk.sync_files(files)
     return missing
 
 
@@ -191,15 +189,25 @@ def _topic_id(disk: Disk, path: str) -> bytes | None:
 
 
 def _put_back(file: File, entry: Entry) -> bool:
-    """Write what is missing or torn. False if Kafka has since truncated the log or written other
-    batches: from there on the journal is out of date.
+    """Write the entry. False if Kafka has since truncated the log or written other batches: from
+    there on the journal is out of date.
+
+    Bytes that are there already are written too. After a failed sync Linux keeps them in the page
+    cache as if they were on the device, and no sync writes them unless they are dirty again.
     """
-    data, start = entry.data, entry.position
     size = file.size()
-    if size < start:
+    if size < entry.position:
         return False
-    there = file.pread(len(data), start)
-    at = 0
+    current = _current_bytes(file, entry, size)
+    file.pwritev([entry.data[:current]], entry.position)
+    return current == len(entry.data)
+
+
+def _current_bytes(file: File, entry: Entry, size: int) -> int:
+    """The bytes of the entry before the first place at which the file has another valid batch."""
+    data = entry.data
+    there = file.pread(len(data), entry.position)
+    at = len(data) if there == data else 0
     while at < len(data):
         end = at + OVERHEAD + int.from_bytes(data[at + 8 : at + 12], "big")
         if there[at:end] != data[at:end]:
@@ -207,9 +215,7 @@ def _put_back(file: File, entry: Entry) -> bool:
                 there[at : at + OFFSET_BYTES] != data[at : at + OFFSET_BYTES]
                 and there[at + UNCHECKED_BYTES : end] == data[at + UNCHECKED_BYTES : end]
             )
-            if not lacks_offset and batch_is_valid(file, start + at, size):
-                return False
-            file.pwritev([data[at:]], start + at)
-            return True
+            foreign = not lacks_offset and batch_is_valid(file, entry.position + at, size)
+            return at if foreign else len(data)
         at = end
-    return True
+    return len(data)

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
@@ -43,6 +44,8 @@ from barnabas.server.log.state.epochs import LeaderEpochs
 from barnabas.server.log.tier_state import TierState, attach_remote_part, read_tier_state
 
 DAY_MS: Final = 86400000
+REWRITTEN_BYTES: Final = 1 << 20
+"""At a time."""
 
 
 class Expected(NamedTuple):
@@ -114,7 +117,7 @@ def open_log(
         trusted=min(recovery_point, end),
         expiration_ms=producer_expiration_ms,
     )
-    opening.make_durable(log)
+    opening.make_durable(log, max(recovery_point, high_watermark))
     log.durable_offset = log.recovery_point = end
     log.high_watermark = min(max(high_watermark, log.log_start_offset), end)
     log.start(*opening.active)
@@ -262,11 +265,15 @@ class _Opening:
         log.epochs = self.epochs
         log.latest_epoch = self.epochs.latest
 
-    def make_durable(self, log: Log) -> None:
-        """Sync what was recovered: it may be only in the page cache, yet counts as durable from
-        now.
+    def make_durable(self, log: Log, synced_below: int) -> None:
+        """Sync what was recovered: it may be only in the page cache, yet counts as durable from now.
+
+        Batches from the offset `synced_below` on are written again first, in case their sync has failed
+        (`ports.File.sync`). The high watermark is checkpointed every few seconds, so they are few.
         """
         for done in self.recovered:
+            if done.next_offset > synced_below:
+                _write_again(self.disk, done.segment, synced_below, done.end)
             for path in done.paths(self.disk):
                 sync_path(self.disk, path)
         text = log.epochs.encode()
@@ -375,3 +382,13 @@ def remove_segments(disk: Disk, directory: str, segments: Sequence[Segment]) -> 
         for path in segment.file_names():
             disk.unlink(path)
         disk.sync_dir(directory)
+
+
+def _write_again(disk: Disk, segment: Segment, offset: int, end: int) -> None:
+    """Make the pages of a segment dirty, from the batch at `offset` up to the position `end`."""
+    with closing(disk.open(segment.path + names.OFFSET_INDEX)) as index:
+        base = segment.base_offset
+        _, start = offset_index.lookup(index, index.size(), base, offset, pread_blocking)
+    with closing(disk.open(segment.path + names.LOG)) as file:
+        for position in range(start, end, REWRITTEN_BYTES):
+            file.pwritev([file.pread(min(REWRITTEN_BYTES, end - position), position)], position)

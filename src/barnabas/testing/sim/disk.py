@@ -73,6 +73,7 @@ class SimDisk:
         self.on_dead: Callable[[], None] = lambda: None
         """Called when a crash point is reached."""
         self._locked: dict[int, object] = {}
+        self._unreported: set[int] = set()
         self._dead = False
         self._crash_before: int | None = None
         self._crash_after: int | None = None
@@ -257,6 +258,7 @@ class SimDisk:
         `image` (from `enumerate_crashes`) decides it instead.
         """
         self.model = random_image(self.model, self.random) if image is None else image
+        self._unreported.clear()
         self._restarted()
 
     def lose_unsynced(self) -> None:
@@ -275,6 +277,7 @@ class SimDisk:
     def restore(self, state: DiskModel) -> None:
         """Go back to a snapshot (which stays usable); open files die, locks are released."""
         self.model = state.copy()
+        self._unreported.clear()
         self._restarted()
 
     def start_history(self) -> History:
@@ -305,6 +308,12 @@ class SimDisk:
         """Drop clean pages, so that what a failed sync lost is seen to be lost."""
         for node in self.model.files.values():
             node.evict()
+
+    def fail_writeback(self, path: str) -> None:
+        """The kernel fails to write a file's dirty pages in the background. They become clean, and only
+        the next sync of that file reports it, whichever process asks."""
+        self._unreported.add(self._existing(path))
+        self._lose_dirty_pages(self._existing(path))
 
     # -- for SimFile ------------------------------------------------------------------------
 
@@ -362,14 +371,16 @@ class SimDisk:
         self.end()
 
     def sync(self, file: SimFile) -> None:
-        """Make one file durable. On an error its dirty pages are dropped, as Linux does."""
+        """Make one file durable. On an error its dirty pages become clean, as on Linux: readers go on
+        seeing them, also after a `kill`, and no later sync writes them."""
         try:
             self.begin("sync", file.path)
         except OSError:
-            durable = random_content(file.content, self.random)
-            file.content.drop_pending(durable)
-            self.record(FileDropped(file.node, durable))
+            self._lose_dirty_pages(file.node)
             raise
+        if file.node in self._unreported:
+            self._unreported.remove(file.node)
+            raise failure(errno.EIO, file.path)
         file.content.sync()
         self.record(FileSynced(file.node))
         self.end()
@@ -380,6 +391,12 @@ class SimDisk:
             self._history.events.append(event)
 
     # -- inside -----------------------------------------------------------------------------
+
+    def _lose_dirty_pages(self, number: int) -> None:
+        node = self.model.files[number]
+        durable = random_content(node, self.random)
+        node.drop_pending(durable)
+        self.record(FileDropped(number, durable))
 
     def _count(self) -> None:
         if self._dead:
