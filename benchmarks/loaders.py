@@ -1,12 +1,15 @@
-"""Compiles and runs the two loaders in C: `wire` (pre-encoded requests) and `rdkafka` (librdkafka)."""
+"""Compiles and runs the loaders in C: `wire` (pre-encoded requests), `keyed` (small batches over many
+partitions, with readers) and `rdkafka` (librdkafka)."""
 
 from __future__ import annotations
 
 import json
 import shutil
 import tempfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from benchmarks import frames
 from benchmarks.frames import Topic
@@ -14,7 +17,7 @@ from tests.interop.kafka import HOST, REPOSITORY, Node, ToolError, run
 
 SOURCES = REPOSITORY / "benchmarks" / "loaders"
 PROGRAMS = REPOSITORY / ".cache" / "loaders"
-LIBRARIES = {"wire": [], "rdkafka": ["-lrdkafka", "-ljemalloc"]}
+LIBRARIES = {"wire": [], "keyed": [], "rdkafka": ["-lrdkafka", "-ljemalloc"]}
 TIMEOUT_SECONDS = 300.0
 
 
@@ -36,6 +39,18 @@ class Load:
     def rate(self) -> float:
         """Requests or events per second."""
         return self.done / self.seconds
+
+
+class KeyedLoad(NamedTuple):
+    """A shape of the traffic that `keyed.c` makes."""
+
+    producers: int = 8
+    batches: int = 12
+    """In a request. Each has one record."""
+    record_bytes: int = 100
+    readers: int = 2
+    requests_per_second: int = 0
+    """0 is flat out."""
 
 
 def build() -> None:
@@ -89,6 +104,13 @@ def wire_latency(node: Node, topic: Topic, rounds: int) -> Load:
     requests = [frames.produce_frame(topic, 0, 1, 100), frames.fetch_frame(topic)]
     places = (frames.offset_at(topic), frames.records_at())
     return _wire("latency", node, requests, *places, rounds)
+
+
+def keyed(nodes: Sequence[Node], topic: Topic, load: KeyedLoad, ms: int) -> Load:
+    """Produce to a topic whose leaders are spread over `nodes`, and read it. Counts batches."""
+    ports = ",".join(str(node.port) for node in nodes)
+    *shape, rate = load
+    return _load("keyed", ports, topic.name, topic.partitions, *shape, ms, rate)
 
 
 def rdkafka_produce(node: Node, topic: Topic, events: int, size: int) -> Load:

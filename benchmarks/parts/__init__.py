@@ -7,6 +7,11 @@ _MODES = (
     "cache, so *page cache* is equal work. By default Barnabas also syncs to disk before it "
     "acknowledges, which Kafka does not."
 )
+_CHEAP_CLIENTS = (
+    "The clients are one small C program, so the node is the limit. Eight idempotent producers each keep "
+    "five requests in flight to 100 partitions. A batch has one record of 100 bytes, unless the row says "
+    "otherwise. Two readers follow with fetch sessions, and must get each record once."
+)
 _STREAMS = (
     "Each job is one process that reads 150-byte JSON records with 10,000 keys from 4 partitions of "
     "a Barnabas node, and commits every second. Only the job's CPU time counts. Each side keeps "
@@ -20,6 +25,22 @@ _SQL = (
 )
 
 PARTS = (
+    Part(
+        "capacity",
+        "The limit of one node",
+        "capacity:measure",
+        12,
+        f"{_CHEAP_CLIENTS} CPU time is the node's. Latency runs from the time a request was due until "
+        f"a reader has its record. {_MODES} In the last rows Kafka syncs too.",
+    ),
+    Part(
+        "capacity-replicas",
+        "The limit of three nodes",
+        "capacity:replicated",
+        12,
+        "The same load on three nodes that share one machine and one disk, with three replicas of each "
+        "partition. CPU time is that of all three.",
+    ),
     Part(
         "keyed",
         "Keyed traffic",

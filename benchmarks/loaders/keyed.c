@@ -1,0 +1,482 @@
+/* Keyed traffic from clients that cost next to nothing, so that it shows the nodes' own limit.
+ *
+ *   keyed PORTS TOPIC PARTITIONS PRODUCERS BATCHES RECORD_BYTES READERS MILLISECONDS RATE
+ *
+ * PORTS are those of the nodes on 127.0.0.1, with commas between them. Partition p must be led by
+ * the node at place p modulo their number. Every producer and reader has a connection to each node.
+ *
+ * Producers are idempotent and use acks=all. A request has BATCHES batches of one record, for
+ * different partitions. With a RATE of 0 each connection keeps five requests in flight; otherwise
+ * so many requests leave in a second. Readers share the partitions, and follow them with fetch
+ * sessions. Latency runs from the time a request was due until a reader has its record.
+ *
+ * Prints one line of JSON. Ends with 1 and a line on stderr after any error, or unless each record
+ * is read exactly once. */
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#if defined(__x86_64__)
+#define CRC_TARGET "sse4.2"
+#define CRC_WORD __builtin_ia32_crc32di
+#define CRC_BYTE __builtin_ia32_crc32qi
+#else
+#include <arm_acle.h>
+#define CRC_TARGET "+crc"
+#define CRC_WORD __crc32cd
+#define CRC_BYTE __crc32cb
+#endif
+
+enum { PRODUCE = 0, FETCH = 1, LIST_OFFSETS = 2, INIT_PRODUCER_ID = 22 };
+enum { IN_FLIGHT = 5, MAX_NODES = 8, BUFFER_BYTES = 64 << 20, MAX_SAMPLES = 1 << 22 };
+enum { HEADER_BYTES = 61, KEY_BYTES = 8, STAMP_BYTES = 8 };
+static const int64_t SECOND_NS = 1000000000, PATIENCE_NS = 60000000000;
+
+struct link {
+    int fd, node, reads;
+    uint8_t *in;
+    size_t have;
+    int64_t producer_id;
+    int *sequences; /* by partition */
+    int unanswered;
+    int session_id, session_epoch;
+};
+
+static const char *topic;
+static int nodes, ports[MAX_NODES], partitions, batches, record_bytes;
+static int64_t *next_offsets, sent, read_back, *samples, sample_count;
+static uint8_t *request, *out; /* the request being built, and where it goes on */
+static const uint8_t *in;      /* where the response being read goes on */
+
+static void die(const char *what, int64_t number)
+{
+    fprintf(stderr, "keyed: %s: %ld\n", what, number);
+    exit(1);
+}
+
+static int64_t clock_ns(clockid_t which)
+{
+    struct timespec now;
+    clock_gettime(which, &now);
+    return now.tv_sec * SECOND_NS + now.tv_nsec;
+}
+
+__attribute__((target(CRC_TARGET))) static uint32_t crc32c(const uint8_t *data, size_t size)
+{
+    uint64_t crc = UINT32_MAX, word;
+    for (; size >= sizeof word; size -= sizeof word, data += sizeof word) {
+        memcpy(&word, data, sizeof word);
+        crc = CRC_WORD(crc, word);
+    }
+    for (; size; size--) crc = CRC_BYTE(crc, *data++);
+    return ~crc;
+}
+
+/* --- the protocol's types -------------------------------------------------------------------- */
+
+static void put(int width, int64_t value)
+{
+    for (int shift = 8 * (width - 1); shift >= 0; shift -= 8) *out++ = value >> shift;
+}
+
+static void put_at(uint8_t *place, int width, int64_t value)
+{
+    uint8_t *end = out;
+    out = place;
+    put(width, value);
+    out = end;
+}
+
+static void put_uvarint(uint32_t value)
+{
+    for (; value >= 0x80; value >>= 7) *out++ = value | 0x80;
+    *out++ = value;
+}
+
+static int uvarint_bytes(uint32_t value) { return value < 0x80 ? 1 : 1 + uvarint_bytes(value >> 7); }
+
+static void put_topic(void)
+{
+    put_uvarint(strlen(topic) + 1);
+    out = mempcpy(out, topic, strlen(topic));
+}
+
+static int64_t take(int width)
+{
+    int64_t value = (int8_t)*in++;
+    for (int i = 1; i < width; i++) value = value * 256 + *in++;
+    return value;
+}
+
+/* Of a compact array, string or bytes; -1 for null. */
+static int take_length(void)
+{
+    int value = 0, shift = 0;
+    do {
+        value |= (*in & 0x7f) << shift;
+        shift += 7;
+    } while (*in++ & 0x80);
+    return value - 1;
+}
+
+static void skip_string(void)
+{
+    int length = take_length();
+    if (length > 0) in += length;
+}
+
+static void skip_tags(void)
+{
+    for (int count = take_length() + 1; count > 0; count--) {
+        take_length();
+        int size = take_length() + 1;
+        in += size;
+    }
+}
+
+static void check_error(const char *api)
+{
+    int code = take(2);
+    if (code) die(api, code);
+}
+
+/* --- requests, all in flexible versions -------------------------------------------------------- */
+
+static void begin(int api_key, int version)
+{
+    out = request + 4;
+    put(2, api_key);
+    put(2, version);
+    put(4, 0);
+    put(2, 5);
+    out = mempcpy(out, "keyed", 5);
+    put(1, 0);
+}
+
+static void send_request(struct link *link)
+{
+    put(1, 0);
+    put_at(request, 4, out - request - 4);
+    for (uint8_t *rest = request; rest < out;) {
+        ssize_t n = write(link->fd, rest, out - rest);
+        if (n <= 0) die("a write failed at node", link->node);
+        rest += n;
+    }
+}
+
+/* Read once, and give each whole response to `handle`. Returns how many there were. */
+static int receive(struct link *link, void (*handle)(struct link *))
+{
+    ssize_t n = read(link->fd, link->in + link->have, BUFFER_BYTES - link->have);
+    if (n <= 0) die("the connection was closed by node", link->node);
+    link->have += n;
+    size_t at = 0;
+    int count = 0;
+    for (; link->have - at >= 4; count++) {
+        in = link->in + at;
+        size_t size = 4 + take(4);
+        if (link->have - at < size) break;
+        take(4);
+        skip_tags();
+        handle(link);
+        at += size;
+    }
+    link->have -= at;
+    if (at) memmove(link->in, link->in + at, link->have);
+    return count;
+}
+
+static void call(struct link *link, void (*handle)(struct link *))
+{
+    send_request(link);
+    while (!receive(link, handle)) continue;
+}
+
+static void take_producer_id(struct link *link)
+{
+    take(4);
+    link->producer_id = take(2) ? -1 : take(8);
+}
+
+static void init_producer(struct link *link)
+{
+    link->sequences = calloc(partitions, sizeof *link->sequences);
+    for (int attempt = 0; attempt < 600; attempt++, usleep(100000)) {
+        begin(INIT_PRODUCER_ID, 2);
+        put(1, 0);
+        put(4, 60000);
+        call(link, take_producer_id);
+        if (link->producer_id >= 0) return;
+    }
+    die("no producer id from node", link->node);
+}
+
+static int led_by(int node) { return (partitions - node + nodes - 1) / nodes; }
+
+static void take_ends(struct link *link)
+{
+    (void)link;
+    take(4);
+    take_length();
+    skip_string();
+    for (int left = take_length(); left > 0; left--) {
+        int partition = take(4);
+        check_error("ListOffsets");
+        take(8);
+        next_offsets[partition] = take(8);
+        take(4);
+        skip_tags();
+    }
+}
+
+static void find_ends(struct link *link)
+{
+    begin(LIST_OFFSETS, 6);
+    put(4, -1);
+    put(1, 0);
+    put_uvarint(2);
+    put_topic();
+    put_uvarint(led_by(link->node) + 1);
+    for (int partition = link->node; partition < partitions; partition += nodes) {
+        put(4, partition);
+        put(4, -1);
+        put(8, -1);
+        put(1, 0);
+    }
+    put(1, 0);
+    call(link, take_ends);
+}
+
+/* The record's value ends with the time at which it was due. */
+static void put_batch(struct link *link, int partition, int64_t wall_ms, int64_t due_ns)
+{
+    int record = 3 + 1 + KEY_BYTES + uvarint_bytes(2 * record_bytes) + record_bytes + 1;
+    int size = HEADER_BYTES + uvarint_bytes(2 * record) + record;
+    put_uvarint(size + 1);
+    put(8, 0);
+    put(4, size - 12);
+    put(4, -1);
+    put(1, 2);
+    uint8_t *covered = out += 4;
+    put(2, 0);
+    put(4, 0);
+    put(8, wall_ms);
+    put(8, wall_ms);
+    put(8, link->producer_id);
+    put(2, 0);
+    put(4, link->sequences[partition]++);
+    put(4, 1);
+    put_uvarint(2 * record);
+    put(3, 0);
+    put_uvarint(2 * KEY_BYTES);
+    put(KEY_BYTES, sent++);
+    put_uvarint(2 * record_bytes);
+    out = (uint8_t *)memset(out, 'v', record_bytes) + record_bytes - STAMP_BYTES;
+    put(STAMP_BYTES, due_ns);
+    put(1, 0);
+    put_at(covered - 4, 4, crc32c(covered, out - covered));
+}
+
+static void produce(struct link *link, int64_t due_ns)
+{
+    int64_t wall_ms = clock_ns(CLOCK_REALTIME) / 1000000;
+    int choices = led_by(link->node), first = rand() % choices;
+    begin(PRODUCE, 11);
+    put(1, 0);
+    put(2, -1);
+    put(4, 30000);
+    put_uvarint(2);
+    put_topic();
+    put_uvarint(batches + 1);
+    for (int i = 0; i < batches; i++) {
+        int partition = link->node + (first + i) % choices * nodes;
+        put(4, partition);
+        put_batch(link, partition, wall_ms, due_ns);
+        put(1, 0);
+    }
+    put(1, 0);
+    send_request(link);
+    link->unanswered++;
+}
+
+static void take_acknowledgements(struct link *link)
+{
+    take_length();
+    skip_string();
+    for (int left = take_length(); left > 0; left--) {
+        take(4);
+        check_error("Produce");
+        in += 3 * 8 + 2; /* three offsets or times; no record errors, and no message */
+        skip_tags();
+    }
+    link->unanswered--;
+}
+
+static void fetch(struct link *link, const int *changed, int count)
+{
+    begin(FETCH, 12);
+    put(4, -1);
+    put(4, 500);
+    put(4, 1);
+    put(4, 50 << 20);
+    put(1, 0);
+    put(4, link->session_id);
+    put(4, link->session_epoch++);
+    put_uvarint(count ? 2 : 1);
+    if (count) {
+        put_topic();
+        put_uvarint(count + 1);
+        for (int i = 0; i < count; i++) {
+            put(4, changed[i]);
+            put(4, -1);
+            put(8, next_offsets[changed[i]]);
+            put(4, -1);
+            put(8, -1);
+            put(4, 1 << 20);
+            put(1, 0);
+        }
+        put(1, 0);
+    }
+    put_uvarint(1);
+    put_uvarint(1);
+    send_request(link);
+}
+
+static void take_batches(int partition, const uint8_t *end, int64_t now_ns)
+{
+    while (end - in >= HEADER_BYTES) {
+        int64_t offset = take(8), length = take(4);
+        if (length > end - in) break;
+        if (offset != next_offsets[partition]++) die("an offset is out of order in partition", partition);
+        in += length - 1 - STAMP_BYTES;
+        samples[sample_count++ % MAX_SAMPLES] = now_ns - take(STAMP_BYTES);
+        in++;
+        read_back++;
+    }
+    in = end;
+}
+
+static void take_records(struct link *link)
+{
+    int changed[partitions], count = 0;
+    int64_t now_ns = clock_ns(CLOCK_MONOTONIC);
+    take(4);
+    check_error("Fetch");
+    if (!(link->session_id = take(4))) die("no fetch session at node", link->node);
+    for (int topics = take_length(); topics > 0; topics--) {
+        skip_string();
+        for (int left = take_length(); left > 0; left--) {
+            int partition = take(4);
+            check_error("Fetch");
+            in += 3 * 8 + 1 + 4; /* three offsets; no aborted transactions; the preferred replica */
+            int size = take_length();
+            if (size > 0) {
+                changed[count++] = partition;
+                take_batches(partition, in + size, now_ns);
+            }
+            skip_tags();
+        }
+        skip_tags();
+    }
+    fetch(link, changed, count);
+}
+
+/* --- the run ----------------------------------------------------------------------------------- */
+
+static struct link dial(int node, int reads)
+{
+    struct sockaddr_in to = {.sin_family = AF_INET, .sin_port = htons(ports[node])};
+    struct link link = {.fd = socket(AF_INET, SOCK_STREAM, 0), .node = node, .reads = reads};
+    int on = 1;
+    to.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    if (connect(link.fd, (struct sockaddr *)&to, sizeof to)) die("no connection to port", ports[node]);
+    setsockopt(link.fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    link.in = malloc(BUFFER_BYTES);
+    return link;
+}
+
+static void begin_reading(struct link *link, int reader, int readers)
+{
+    int own[partitions], count = 0;
+    for (int i = reader; i < led_by(link->node); i += readers) own[count++] = link->node + i * nodes;
+    fetch(link, own, count);
+}
+
+/* Send what is due. Returns how long nothing more is, unless a response comes. */
+static int64_t send_due(struct link *writers, int count, int rate, int64_t began_ns, int64_t now_ns)
+{
+    static int64_t requests;
+    for (int i = 0; i < count && !rate; i++)
+        while (writers[i].unanswered < IN_FLIGHT) produce(&writers[i], now_ns);
+    for (; rate && writers[requests % count].unanswered < IN_FLIGHT; requests++) {
+        int64_t due_ns = began_ns + requests * SECOND_NS / rate;
+        if (due_ns > now_ns) return due_ns - now_ns;
+        produce(&writers[requests % count], due_ns);
+    }
+    return SECOND_NS / 100;
+}
+
+static int by_value(const void *a, const void *b)
+{
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
+}
+
+static void report(int64_t elapsed_ns)
+{
+    int64_t count = sample_count < MAX_SAMPLES ? sample_count : MAX_SAMPLES;
+    qsort(samples, count, sizeof *samples, by_value);
+    printf("{\"done\": %ld, \"bytes\": %ld, \"seconds\": %.6f, \"p50_us\": %.1f, \"p99_us\": %.1f}\n", sent,
+           sent * record_bytes, elapsed_ns / 1e9, samples[count / 2] / 1e3, samples[count * 99 / 100] / 1e3);
+}
+
+int main(int count, char **argument)
+{
+    if (count != 10) die("see the head of keyed.c; arguments", count - 1);
+    for (char *port = strtok(argument[1], ","); port && nodes < MAX_NODES; port = strtok(NULL, ","))
+        ports[nodes++] = atoi(port);
+    topic = argument[2];
+    partitions = atoi(argument[3]);
+    batches = atoi(argument[5]);
+    record_bytes = atoi(argument[6]);
+    int writers = nodes * atoi(argument[4]), readers = atoi(argument[7]), rate = atoi(argument[9]);
+    int all = writers + nodes * readers;
+    if (batches > led_by(nodes - 1) || readers > led_by(nodes - 1)) die("too few partitions", partitions);
+    if (record_bytes < STAMP_BYTES) die("records are too small", record_bytes);
+    request = malloc(BUFFER_BYTES);
+    next_offsets = calloc(partitions, sizeof *next_offsets);
+    samples = calloc(MAX_SAMPLES, sizeof *samples);
+
+    struct link links[all];
+    struct pollfd watched[all];
+    for (int i = 0; i < all; i++) {
+        links[i] = dial(i % nodes, i >= writers);
+        watched[i] = (struct pollfd){.fd = links[i].fd, .events = POLLIN};
+        if (i < nodes) find_ends(&links[i]);
+        if (i < writers) init_producer(&links[i]);
+        else begin_reading(&links[i], (i - writers) / nodes, readers);
+    }
+
+    int64_t began_ns = clock_ns(CLOCK_MONOTONIC), end_ns = began_ns + atoll(argument[8]) * 1000000;
+    for (int64_t now_ns = began_ns;; now_ns = clock_ns(CLOCK_MONOTONIC)) {
+        struct timespec pause = {.tv_nsec = SECOND_NS / 100};
+        int unanswered = 0;
+        if (now_ns < end_ns) pause.tv_nsec = send_due(links, writers, rate, began_ns, now_ns) % SECOND_NS;
+        for (int i = 0; i < writers; i++) unanswered += links[i].unanswered;
+        if (now_ns >= end_ns && !unanswered && (!readers || read_back == sent)) {
+            report(now_ns - began_ns);
+            return 0;
+        }
+        if (now_ns > end_ns + PATIENCE_NS) die("records sent and not read", sent - read_back);
+        ppoll(watched, all, &pause, NULL);
+        for (int i = 0; i < all; i++)
+            if (watched[i].revents) receive(&links[i], links[i].reads ? take_records : take_acknowledgements);
+    }
+}

@@ -1,0 +1,111 @@
+"""How many small batches nodes carry when their clients cost next to nothing (`loaders/keyed.c`)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Mapping
+from functools import partial
+
+from benchmarks import loaders
+from benchmarks.harness.results import Figure
+from benchmarks.harness.rounds import Run, Side, Values, Work
+from benchmarks.loaders import KeyedLoad
+from benchmarks.targets import (
+    PAGE_CACHE,
+    SYNCED,
+    Target,
+    kafka_version,
+    make_cluster,
+    make_node,
+    running,
+)
+
+PARTITIONS = 100
+ROUND_MS = 2_000
+SHAPES = {
+    "12 batches in a request": KeyedLoad(),
+    "1 KB records": KeyedLoad(record_bytes=1000),
+    "1 batch in a request": KeyedLoad(batches=1),
+}
+PACED = KeyedLoad(requests_per_second=1_000)
+
+
+def _side(
+    stack: contextlib.ExitStack,
+    load: KeyedLoad,
+    target: Target,
+    mode: str,
+    configs: Mapping[str, str] | None = None,
+) -> Side:
+    topic = target.topic(PARTITIONS, mode, configs, spread=True)
+    stack.callback(target.drop, topic)
+
+    def one_round(ms: int) -> Values:
+        os.sync()  # else this side would write the other's pages
+        before = target.cpu_seconds()
+        done = loaders.keyed(target.nodes, topic, load, ms)
+        cpu = target.cpu_seconds() - before
+        return {
+            "rate": done.rate,
+            "seconds": done.seconds,
+            "cpu": 1e6 * cpu / done.done,
+            "p50": done.p50_us / 1000,
+            "p99": done.p99_us / 1000,
+        }
+
+    return Side(one_round, target.compiler_seconds)
+
+
+def _figures(title: str, load: KeyedLoad) -> list[Figure]:
+    if load.requests_per_second:
+        return [
+            Figure(f"{title}: {key}", "ms", key, lower_is_better=True) for key in ("p50", "p99")
+        ]
+    return [
+        Figure(title, "batches/s"),
+        Figure(f"{title}: CPU for a batch", "µs", "cpu", lower_is_better=True),
+    ]
+
+
+def _compare(run: Run, ours: Target, kafka: Target, title: str, load: KeyedLoad, warm: int) -> None:
+    with contextlib.ExitStack() as stack:
+        side = partial(_side, stack, load)
+        sides = {
+            "Barnabas, synced (default)": side(ours, SYNCED),
+            "Barnabas, page cache": side(ours, PAGE_CACHE),
+            "Kafka": side(kafka, PAGE_CACHE),
+        }
+        run.compare(_figures(title, load), sides, Work(ROUND_MS, warm_up_seconds=warm))
+
+
+def _compare_synced(run: Run, ours: Target, kafka: Target, title: str, load: KeyedLoad) -> None:
+    """Equal work for the default: Kafka also syncs before it acknowledges."""
+    with contextlib.ExitStack() as stack:
+        sides = {
+            "Barnabas": _side(stack, load, ours, SYNCED),
+            "Kafka, flush.messages=1": _side(stack, load, kafka, SYNCED, {"flush.messages": "1"}),
+        }
+        run.compare(_figures(f"{title}, both synced", load), sides, Work(ROUND_MS, None, 15))
+
+
+def measure(run: Run) -> None:
+    """One node."""
+    run.result.conditions.peer = kafka_version()
+    with (
+        running(make_node("barnabas", run.folder)) as ours,
+        running(make_node("kafka", run.folder)) as kafka,
+    ):
+        for at, (title, load) in enumerate(SHAPES.items()):
+            _compare(run, ours, kafka, title, load, 20 if at else 120)
+        _compare(run, ours, kafka, "12,000 batches/s", PACED, 10)
+        _compare_synced(run, ours, kafka, "12 batches in a request", KeyedLoad())
+
+
+def replicated(run: Run) -> None:
+    """Three nodes, and three replicas of each partition."""
+    run.result.conditions.peer = kafka_version()
+    with make_cluster("barnabas", run.folder) as ours, make_cluster("kafka", run.folder) as kafka:
+        targets = Target(*ours.nodes), Target(*kafka.nodes)
+        _compare(run, *targets, "12 batches in a request", KeyedLoad(), 240)
+        _compare_synced(run, *targets, "12 batches in a request", KeyedLoad())
