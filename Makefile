@@ -33,6 +33,8 @@ QUICK := not (slow or interop or soak)
 # and records through the producer, a node and the consumer.
 SHIPPED := -m "not (interop or soak)" tests/records tests/client/producer tests/client/consumer \
   tests/client/test_encoded_records.py tests/client/test_record_formats.py tests/cli/test_commands.py \
+  tests/server/datapath tests/server/network tests/server/replicas tests/server/log/test_shared_rounds.py \
+  tests/server/handlers/test_node_produce.py tests/server/handlers/test_node_fetch.py \
   tests/stored/test_stored_journal.py tests/streams/topology/test_plain_json.py tests/streams/deployment/test_bytecode.py
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
@@ -102,7 +104,7 @@ demo: $(VENV)/.$(if $(filter flights,$(EXAMPLE)),flights,examples) ## Flights th
 dist: $(VENV)/.dev ## Build the source archive, a portable wheel and this machine's into dist/, and try each
 	@$(BIN)/python tools/dist.py
 
-kernels: $(VENV)/.run ## Compile the record kernels if they have changed; other targets do it too
+kernels: $(VENV)/.run ## Compile the record kernels and the data path if they have changed; other targets do it too
 	@$(BIN)/python hatch_build.py
 
 setup: $(VENV)/.dev ## Make .venv and install everything that is pinned in requirements/
@@ -125,7 +127,7 @@ lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes
 	done
 
 clean: ## Remove what was built here (not ./data)
-	rm -rf $(VENV) $(CACHE) src/barnabas/records/kernels/_native tests/interop/node/node_modules dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
+	rm -rf $(VENV) $(CACHE) src/barnabas/records/kernels/_native src/barnabas/server/datapath/_native tests/interop/node/node_modules dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
 
 # --- Stamps: what is set up already is not set up again ----------------------------------------
 

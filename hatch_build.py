@@ -1,7 +1,7 @@
-"""Compiles the kernels (src/barnabas/records/kernels) with mypyc.
+"""Compiles the kernels and the data path (the units of src/barnabas/native.py) with mypyc.
 
 Hatchling runs it for each wheel and editable install. `python hatch_build.py` builds in a checkout,
-and does nothing if the build is current. After a failure the kernels run as plain Python, unless
+and skips a unit whose build is current. After a failure they run as plain Python, unless
 BARNABAS_KERNELS=compiled makes it fatal, as releases and the container image do.
 """
 
@@ -14,50 +14,65 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, NamedTuple
-from unittest.mock import patch
+from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 SOURCE = Path(__file__).resolve().parent / "src"
-PACKAGE = Path("barnabas/records/kernels")
-TIMEOUT_S = 600
+TIMEOUT_S = 1200
+ANY_NAME = "from typing import Any\ndef __getattr__(name: str) -> Any: ...\n"
+"""An `__init__.py` from which mypy lets a unit import the modules that it does not see."""
 
-# Hidden symbols let the compiler inline the kernels' helpers. A new warning must not fail the build.
+# Each module is a C file of its own, and setuptools would compile those of one library in turn.
+# Hidden symbols make calls between them direct. A new warning must not fail the build.
 SETUP = """
-import sys
+import os, sys
+from concurrent.futures import ThreadPoolExecutor
 from mypyc.build import mypycify
 from setuptools import setup
+from setuptools.command.build_ext import build_ext
+
+class InParallel(build_ext):
+    def build_extensions(self):
+        in_turn = self.compiler.compile
+        def compile(sources, **options):
+            largest_first = sorted(sources, key=os.path.getsize, reverse=True)
+            done = pool.map(lambda source: in_turn([source], **options), largest_first)
+            return [each for objects in done for each in objects]
+        self.compiler.compile = compile
+        self.parallel = os.cpu_count()
+        with ThreadPoolExecutor(self.parallel) as pool:
+            super().build_extensions()
 
 extensions = mypycify(
-    ["--config-file=", "--ignore-missing-imports", *sys.argv[1:]],
-    opt_level="2", debug_level="0", group_name="barnabas.records.kernels.shared",
+    ["--config-file=", "--ignore-missing-imports", "--no-site-packages", *sys.argv[2:]],
+    opt_level="2", debug_level="0", group_name=sys.argv[1] + ".shared", multi_file=True,
 )
 for each in extensions:
     flags = [flag for flag in each.extra_compile_args if flag != "-Werror"]
     each.extra_compile_args = [*flags, "-fvisibility=hidden"]
-setup(name="kernels", packages=[], ext_modules=extensions, script_args=["build_ext", "-b", "out"])
+    each.include_dirs.append(os.path.join("build", *sys.argv[1].split(".")))
+setup(
+    name="native", packages=[], ext_modules=extensions, cmdclass={"build_ext": InParallel},
+    script_args=["build_ext", "-b", "out"],
+)
 """
 
 
-class Kernels(NamedTuple):
-    """The modules to compile, and the folder in which the package looks for their build."""
-
-    names: list[str]
-    folder: Path
-
-
-def kernels() -> Kernels:
+def units() -> list[Any]:
     """Ask the package's own loader, without importing Barnabas or its dependencies."""
-    with patch.dict(os.environ, BARNABAS_KERNELS="plain"):
-        loader = runpy.run_path(str(SOURCE / PACKAGE / "__init__.py"))
-    return Kernels(loader["module_names"](), Path(loader["build_folder"]()))
+    loader = runpy.run_path(str(SOURCE / "barnabas" / "native.py"))
+    return [loader["KERNELS"], loader["DATA_PATH"]]
 
 
-def compile_into(target: Path, names: list[str]) -> bool:
-    """Make the folder `target` with the extension modules, or print why that is not possible."""
-    problem = _missing_tool() or _compile(target, names)
+def compile_all(targets: dict[Any, Path]) -> bool:
+    """Make each unit's target, a folder of extension modules, or print why that is not possible."""
+    problem = _missing_tool()
+    if problem is None:
+        with ThreadPoolExecutor() as pool:
+            problem = next(filter(None, pool.map(_compile, targets, targets.values())), None)
     if problem and os.environ.get("BARNABAS_KERNELS") == "compiled":
         sys.exit(f"Barnabas's kernels must be compiled (BARNABAS_KERNELS=compiled), but {problem}")
     if problem:
@@ -74,23 +89,22 @@ def _missing_tool() -> str | None:
     return None
 
 
-def _compile(target: Path, names: list[str]) -> str | None:
-    """mypyc sees the kernels alone, so it need not check the rest of Barnabas."""
+def _compile(unit: Any, target: Path) -> str | None:
+    """mypyc sees the unit alone. To it, all that the unit imports from elsewhere is a plain object."""
     with tempfile.TemporaryDirectory() as scratch:
-        work = Path(scratch)
-        (work / PACKAGE).mkdir(parents=True)
-        for package in (PACKAGE, *PACKAGE.parents[:-1]):
-            (work / package / "__init__.py").touch()
-        files = [str(PACKAGE / f"{name}.py") for name in names]
-        for file in files:
+        work, modules = Path(scratch), unit.modules()
+        files = {name: name.replace(".", "/") + ".py" for name in (*modules, *unit.also_read)}
+        for file in map(Path, files.values()):
+            (work / file.parent).mkdir(parents=True, exist_ok=True)
+            for package in file.parents[:-1]:
+                (work / package / "__init__.py").write_text(ANY_NAME)
             shutil.copy(SOURCE / file, work / file)
-        (work / "barnabas/records/errors.py").write_text("class CorruptRecord(Exception): ...\n")
-        command = [sys.executable, "-c", SETUP, *files]
+        command = [sys.executable, "-c", SETUP, unit.package, *(files[name] for name in modules)]
         try:
             subprocess.run(command, cwd=work, capture_output=True, check=True, timeout=TIMEOUT_S)
             # The folder appears whole or not at all.
             staged = target.with_name(f".{target.name}.{os.getpid()}")
-            shutil.copytree(work / "out" / PACKAGE, staged)
+            shutil.copytree(work.joinpath("out", *unit.package.split(".")), staged)
             staged.rename(target)
         except subprocess.CalledProcessError as error:
             output = (error.stdout + error.stderr).decode(errors="replace")
@@ -101,14 +115,16 @@ def _compile(target: Path, names: list[str]) -> str | None:
 
 
 def build_in_place() -> None:
-    """Bring the checkout's build up to date, and remove older ones."""
-    names, folder = kernels()
-    if folder.is_dir() or os.environ.get("BARNABAS_KERNELS") == "plain":
+    """Bring the checkout's builds up to date, and remove older ones."""
+    folders = {unit: Path(unit.build_folder()) for unit in units()}
+    stale = {unit: folder for unit, folder in folders.items() if not folder.is_dir()}
+    if not stale or os.environ.get("BARNABAS_KERNELS") == "plain":
         return
-    print("Compiling the kernels", file=sys.stderr)
-    if compile_into(folder, names):
-        for other in set(folder.parent.iterdir()) - {folder}:
-            shutil.rmtree(other, ignore_errors=True)
+    print("Compiling the kernels and the data path, which takes a minute", file=sys.stderr)
+    if compile_all(stale):
+        for folder in stale.values():
+            for other in set(folder.parent.iterdir()) - {folder}:
+                shutil.rmtree(other, ignore_errors=True)
 
 
 class KernelsHook(BuildHookInterface):
@@ -123,11 +139,13 @@ class KernelsHook(BuildHookInterface):
         if version == "editable":
             build_in_place()
             return
-        names, folder = kernels()
         self._scratch = tempfile.TemporaryDirectory()
-        built = Path(self._scratch.name, "built")
-        if compile_into(built, names):
-            build_data["force_include"][str(built)] = str(folder.relative_to(SOURCE))
+        built = {unit: Path(self._scratch.name, unit.package) for unit in units()}
+        if compile_all(built):
+            for unit, folder in built.items():
+                build_data["force_include"][str(folder)] = os.path.relpath(
+                    unit.build_folder(), SOURCE
+                )
             build_data.update(pure_python=False, infer_tag=True)
 
     def finalize(self, *_: object) -> None:

@@ -11,7 +11,7 @@ from importlib.machinery import ModuleSpec
 
 #: Old parent, new parent, and the names that moved between them; `old>new` where the name changed.
 _MOVES = (
-    ("", "", "partition>server.replicas.state replication>server.metadata_store.kraft"),
+    ("", "", "partition>server.datapath.state replication>server.metadata_store.kraft"),
     ("", "metrics", "instruments>timers metric_names>names prometheus"),
     ("", "server", "config log metadata quotas"),
     ("", "server.coordinators", "coordinator>core groups transactions"),
@@ -34,8 +34,16 @@ _MOVES = (
     ("host", "host.subprocesses", "children process_main processes worker_main workers"),
     ("host", "host.system", "dump lifecycle limits machine memory notify preflight"),
     ("host", "server.metadata_store.zookeeper", "kazoo_client zookeeper>port"),
-    ("partition", "server.log.state", "epochs producer_entry producers"),
-    ("server.replicas.state", "server.log.state", "epochs producer_entry producers"),
+    ("records", "records.kernels", "frames"),
+    ("server.handlers.common", "server.datapath.handlers", "delayed_fetch delayed_produce"),
+    ("server.log", "server.datapath", "state"),
+    ("server.log", "server.datapath.log", "follower journaling log offset_order pending"),
+    ("server.log", "server.datapath.log", "access tail volume writer"),
+    ("server.network", "server.datapath.network", "connection memory_budget response_queue"),
+    ("server.replicas", "server.datapath", "state"),
+    ("server.replicas", "server.datapath.replicas", "fetch_response fetch_sessions follower_fetch"),
+    ("server.replicas", "server.datapath.replicas", "partition topic_counters"),
+    ("server.requests", "server.datapath.network", "request request_times"),
     ("replication", "server.metadata_store", "fold image_difference metadata_batch store"),
     ("server.monitoring.metrics", "metrics", "exposition>prometheus"),
     ("security", "server.authorization", "authorizer principal standard_authorizer"),

@@ -38,6 +38,10 @@ class Clock(Protocol):
         On a real machine it is a C function: hot paths keep it and call it twice per request.
         """
 
+    @property
+    def wall_ns(self) -> Callable[[], int]:
+        """The same for the wall clock."""
+
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
         """Run `callback` on the event loop after `delay_ms`."""
 

@@ -19,7 +19,7 @@ from barnabas.records.batch import BatchHeader, read_header, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec
 from barnabas.records.control import EndMarker, build_marker
-from barnabas.server.log.state.producer_entry import ProducerEntry, encode_snapshot
+from barnabas.server.datapath.state.producer_entry import ProducerEntry, encode_snapshot
 from barnabas.server.log.txn_index import AbortedTxn
 from barnabas.server.metadata.framing import encode_record
 from barnabas.server.metadata.record_types import TopicRecord

@@ -5,6 +5,7 @@ CORPUS is a directory, which gets the seeds (each EVERY-th), or a file with one 
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -19,6 +20,10 @@ from tests.fuzz.names import MODULES
 
 #: A run of a few inputs mutates all seeds blindly: to instrument the code takes longer than the run.
 GUIDED = "-keep_seed=1" not in sys.argv
+
+# Native code shows no coverage. Two targets compare the forms, and the others search the sources.
+if GUIDED and sys.argv[1] not in ("forms", "kernels"):
+    os.environ["BARNABAS_KERNELS"] = "plain"
 
 with atheris.instrument_imports(include=["barnabas"]) if GUIDED else nullcontext():
     from barnabas.wire import codec, reading

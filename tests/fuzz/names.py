@@ -15,6 +15,7 @@ MODULES: Final = {
     "framing": "tests.fuzz.serving",
     **dict.fromkeys(("sasl", "jaas", "jks"), "tests.fuzz.security"),
     "short ways": "tests.fuzz.serving",
+    "forms": "tests.fuzz.serving",
     "between nodes": "tests.fuzz.controller",
     "quorum": "tests.fuzz.quorum",
 }

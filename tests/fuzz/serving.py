@@ -7,13 +7,16 @@ import contextlib
 import logging
 import struct
 from collections.abc import Iterator
+from functools import cache
 from itertools import takewhile
 from unittest import mock
 
 from barnabas.client.errors import ConnectionLost
+from barnabas.records import batch as layout
 from barnabas.records.builder import build_batch
 from barnabas.server.coordinators.fast_path import KnownRequests
-from barnabas.server.handlers import produce
+from barnabas.server.handlers import fetch, produce
+from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
 from barnabas.wire.messages.produce_request import (
@@ -27,6 +30,7 @@ from tests.server.coordinators.repeating import BEAT, COMMIT, SETTINGS, Desk
 from tests.server.network.harness import MAX_REQUEST, METADATA, Server
 from tests.server.network.harness import frame as frame_of
 from tests.server.raw_requests import Wire, request
+from tests.sim.forms import plain_process
 
 logging.getLogger("barnabas").setLevel(logging.CRITICAL)
 
@@ -44,6 +48,12 @@ STEP = struct.Struct(">BHB")
 
 HEAD = struct.Struct(">ihhih")
 """Size, API key, version, correlation id, length of the client id."""
+
+BATCH = bytes(
+    build_batch([(b"k", b"value", 1_000, ())], producer_id=5, producer_epoch=0, base_sequence=0)
+)
+USUAL = 10
+"""How many requests `_usual` has."""
 
 STEPS = 12
 ANSWER_MS = 40
@@ -111,14 +121,29 @@ def framing_seeds() -> Iterator[bytes]:
 
 def short_ways(data: bytes) -> None:
     """Requests that look as usual, but for a byte: the answers and the state of the long way."""
-    steps = list(STEP.iter_unpack(data[: len(data) // STEP.size * STEP.size]))[:STEPS]
+    steps = _steps(data)
     short = _answers(steps)
     with (
         mock.patch.object(produce, "read_produce", return_value=None),
+        mock.patch.object(fetch, "read_fetch", return_value=None),
         mock.patch.object(KnownRequests, "remember", return_value=None),
     ):
         long = _answers(steps)
     assert short == long
+
+
+def forms(data: bytes) -> None:
+    """The same requests: the compiled data path and its sources give the same answers and state."""
+    steps = _steps(data)
+    plain = _plain_process().submit(_answers, steps)
+    assert _answers(steps) == plain.result()
+
+
+_plain_process = cache(plain_process)
+
+
+def _steps(data: bytes) -> list[tuple[int, int, int]]:
+    return list(STEP.iter_unpack(data[: len(data) // STEP.size * STEP.size]))[:STEPS]
 
 
 def _answers(steps: list[tuple[int, int, int]]) -> list[object]:
@@ -138,15 +163,23 @@ def _answers(steps: list[tuple[int, int, int]]) -> list[object]:
         for which, where, byte in steps:
             changed = bytearray(usual[which % len(usual)])
             changed[8 + where % (len(changed) - 8)] = byte
+            _mend_checksum(changed)
             wire = Wire(s.node.node)
             found.append(await _answer(s, wire, bytes(changed)))
             wire.connection.connection_lost(None)
-        found.append([(await s.fetch("t", index=index)).records for index in (0, 1)])
+        found.append([bytes((await s.fetch("t", index=n)).records or b"") for n in (0, 1)])
         with contextlib.suppress(ConnectionLost):
             found.append([await desk.fetched(index) for index in (0, 1)])
 
     calm(scenario, SETTINGS)
     return found
+
+
+def _mend_checksum(framed: bytearray) -> None:
+    """A changed byte of a batch would get no further than its CRC."""
+    start = framed.find(BATCH[: layout.CRC_OFFSET])
+    if start >= 0 and framed.startswith(BATCH[: layout.ATTRIBUTES_OFFSET], start):
+        layout.write_crc(framed, start, len(BATCH))
 
 
 async def _answer(s: Session, wire: Wire, framed: bytes) -> tuple[bytes, bool]:
@@ -160,23 +193,41 @@ async def _answer(s: Session, wire: Wire, framed: bytes) -> tuple[bytes, bool]:
 def _usual(desk: Desk) -> list[bytes]:
     """The requests that have a short way."""
     s = desk.s
-    batch = bytes(build_batch([(b"k", b"value", 1_000, ())]))
     asked = [request(desk.beat(), BEAT), request(desk.commit(), COMMIT), request(desk.commit(), 8)]
     for version in (9, 13):
         for acks in (1, -1):
-            topic = TopicProduceData("t", s.ids["t"], [PartitionProduceData(0, batch)])
+            topic = TopicProduceData("t", s.ids["t"], [PartitionProduceData(0, BATCH)])
             asked.append(request(ProduceRequest(None, acks, 1_000, [topic]), version))
+    wanted = [FetchPartition(index, 0, index ^ 1, 0, 0, 1 << 20) for index in (0, 1)]
+    topics = [FetchTopic("t", s.ids["t"], wanted)]
+    for version, epoch, isolation in ((4, -1, 0), (11, 0, 1), (18, -1, 1)):
+        message = FetchRequest(max_wait_ms=5, min_bytes=1, isolation_level=isolation, topics=topics)
+        message.session_epoch = epoch
+        if version < 12:
+            message.topics = [
+                FetchTopic("t", partitions=[FetchPartition(0, partition_max_bytes=9)])
+            ]
+        asked.append(request(message, version))
     return asked
 
 
 def short_way_seeds() -> Iterator[bytes]:
     """Each of them as it is, and with a byte changed near its beginning and its end."""
-    for which in range(7):
+    for which in range(USUAL):
         yield STEP.pack(which, 4, ord("b")) * 2 + STEP.pack(which, 65_535, 0)
-    yield b"".join(STEP.pack(which, 15 + which, which) for which in range(7))
+    yield b"".join(STEP.pack(which, 15 + which, which) for which in range(USUAL))
+
+
+def form_seeds() -> Iterator[bytes]:
+    """Each byte of each Produce and Fetch in turn, at the ends of what its number can hold."""
+    for byte in (127, 128):
+        steps = [STEP.pack(which, where, byte) for which in (6, 9) for where in range(9, 141)]
+        for start in range(0, len(steps), STEPS):
+            yield b"".join(steps[start : start + STEPS])
 
 
 TARGETS = {
+    "forms": Target(forms, form_seeds),
     "framing": Target(framing, framing_seeds),
     "short ways": Target(short_ways, short_way_seeds),
 }

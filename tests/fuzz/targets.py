@@ -12,11 +12,12 @@ from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.records.errors import CorruptRecord, InflateLimit
+from barnabas.records.kernels.checking import ProduceRules
 from barnabas.records.record import read_records
-from barnabas.records.validate import ProduceRules, check_produce, walk
+from barnabas.records.validate import check_produce, walk
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.follower import Overlap, append_fetched
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.follower import Overlap, append_fetched
 from barnabas.testing.sim.disk import SimDisk
 from barnabas.wire.apis import API
 from barnabas.wire.codec import decode, encode
@@ -204,7 +205,7 @@ def follower(data: bytes) -> None:
     log = world.open()
     log.follower = True
     with contextlib.suppress(CorruptRecord, Overlap):
-        append_fetched(log, records, 5)
+        append_fetched(log, bytes(records), 5)
     world.settle()
     stored = read_all(log)
     assert stored == records[: len(stored)]

@@ -28,6 +28,7 @@ SHORT = dict.fromkeys(MODULES, 4_000) | {
     "quorum": 1_000,
     "framing": 1_000,
     "short ways": 40,
+    "forms": 60,
     "between nodes": 20,
 }
 SEEDS_APART = dict.fromkeys(MODULES, 1) | {"request": 11}

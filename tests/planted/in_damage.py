@@ -51,7 +51,7 @@ BUGS = (
     Bug(
         "a read believes base offsets",
         "A flipped bit gives consumers and followers records under wrong offsets.",
-        "server/log/offset_order.py",
+        "server/datapath/log/offset_order.py",
         "if not expected <= base <= last < limit:",
         "if False:",
         (DAMAGE + "test_no_flipped_bit_of_a_base_offset_is_served[unindexed]",),

@@ -9,6 +9,15 @@ NODE = "tests/server/handlers/test_node_record_checks.py::"
 
 BUGS = (
     Bug(
+        "every sequence is judged in plain Python",
+        "The results are right, but the interpreter runs for each batch.",
+        "server/datapath/replicas/appending.py",
+        "if producer_id >= 0 and not log.producers.continues(",
+        "if producer_id >= 0 or not log.producers.continues(",
+        ("tests/server/datapath/test_no_work_per_batch.py::test_a_produce_request_and_its_round",),
+        "judge_sequence",
+    ),
+    Bug(
         "a varint may have too many bits",
         "Compiled, the number wraps; plain, it grows: the forms disagree.",
         "records/kernels/decoding.py",
@@ -19,17 +28,17 @@ BUGS = (
     Bug(
         "a small compressed batch is not checked",
         "One producer's malformed record stops every consumer of the partition.",
-        "server/replicas/append.py",
-        "return _PASSED if stays_as_it_is(data, header, rules, now_ms) else None",
-        "return _PASSED",
+        "server/datapath/replicas/appending.py",
+        "        return passes\n",
+        "        return True\n",
         (NODE + "test_malformed_records_behind_a_good_checksum_are_refused",),
     ),
     Bug(
         "the fast path ignores the limit on a record's size",
         "A small compressed batch passes max.decompressed.message.bytes.",
-        "records/validate.py",
-        "(len(data) <= rules.max_record_bytes or not attributes & CODEC_MASK)",
-        "(len(data) >= 0 or not attributes & CODEC_MASK)",
+        "records/kernels/checking.py",
+        "stop - start <= rules.max_record_bytes",
+        "stop >= start",
         (KERNELS + "test_the_fast_path_passes_only_what_the_walk_leaves_alone",),
     ),
 )

@@ -18,7 +18,7 @@ BUGS = (
     Bug(
         "roll too late",
         "A batch that does not fit into the segment by one byte is appended to it.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "self._roll_position = NEVER if full else config.segment_bytes",
         "self._roll_position = NEVER if full else config.segment_bytes + 1",
         (APPEND + "test_rolls_when_the_next_batch_would_not_fit",),
@@ -26,7 +26,7 @@ BUGS = (
     Bug(
         "roll by age one late",
         "A segment of exactly segment.ms rolls, though Kafka waits for more.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "or waited > self._segment_ms() - segment.jitter_ms",
         "or waited >= self._segment_ms() - segment.jitter_ms",
         (APPEND + "test_rolls_by_age_without_timestamps",),
@@ -34,7 +34,7 @@ BUGS = (
     Bug(
         "full index does not roll",
         "A full offset index takes one entry more than segment.index.bytes has room for.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "or self._index_count >= self._index_max\n            or self._time_count",
         "or self._index_count > self._index_max\n            or self._time_count",
         (APPEND + "test_rolls_when_an_index_is_full",),
@@ -53,7 +53,7 @@ BUGS = (
     Bug(
         "relative offsets overflow",
         "A segment takes offsets that its index cannot express.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "if last - segment.base_offset > offset_index.MAX_RELATIVE:",
         "if last - segment.base_offset > offset_index.MAX_RELATIVE + 1:",
         (APPEND + "test_rolls_when_offsets_leave_the_range_of_the_index",),
@@ -61,7 +61,7 @@ BUGS = (
     Bug(
         "index entry points behind",
         "An offset index entry names the batch, but the position behind it.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "position = self._prepare(base, last, size, timestamp)\n"
         "        segment = self._active\n"
         "        if timestamp > segment.max_timestamp:\n"
@@ -81,7 +81,7 @@ BUGS = (
     Bug(
         "index entry with the first offset",
         "An offset index entry carries the first offset of its batch instead of the last.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "offset_index.ENTRY.pack(last - base, position)",
         "offset_index.ENTRY.pack(self.end_offset - base, position)",
         (APPEND + "test_index_entries_are_sparse_and_carry_last_offsets",),
@@ -204,7 +204,7 @@ BUGS = (
     Bug(
         "durable behind a gap",
         "A journal sync counts although an earlier write that bypassed it is not synced.",
-        "server/log/journaling.py",
+        "server/datapath/log/journaling.py",
         "if not state.gaps and offset",
         "if offset",
         ("tests/server/log/test_shared_rounds.py::test_generated_histories",),
@@ -212,7 +212,7 @@ BUGS = (
     Bug(
         "journal reused too early",
         "A file of the journal is overwritten before the segments have its batches.",
-        "server/log/journaling.py",
+        "server/datapath/log/journaling.py",
         "if other.written:",
         "if other.free():",
         ("tests/server/log/test_shared_rounds.py::test_generated_histories",),
@@ -220,7 +220,7 @@ BUGS = (
     Bug(
         "journal not made void",
         "A file that a power cut finds half overwritten is refused as damaged.",
-        "server/log/journaling.py",
+        "server/datapath/log/journaling.py",
         "if file.durable and not self._to_clear:",
         "if False:",
         ("tests/server/log/test_journal.py::test_no_power_cut_is_taken_for_damage",),
@@ -228,7 +228,7 @@ BUGS = (
     Bug(
         "kept fetch ignores changes",
         "A Fetch without a session repeats its last answer for a partition that has changed.",
-        "server/handlers/fetch.py",
+        "server/datapath/handlers/fetch.py",
         "changed, session.dirty = session.dirty, {}",
         "changed, session.dirty = {}, {}",
         ("tests/server/handlers/test_repeated_fetch.py::test_generated_histories",),
@@ -244,7 +244,7 @@ BUGS = (
     Bug(
         "kept fetch ignores rights",
         "A Fetch without a session repeats its last answer after the right to read is gone.",
-        "server/handlers/fetch.py",
+        "server/datapath/handlers/fetch.py",
         "if broker.allowed.enabled:",
         "if False:",
         ("tests/server/handlers/test_repeated_fetch.py::test_generated_histories",),
@@ -276,7 +276,7 @@ BUGS = (
     Bug(
         "journal taken for the file",
         "A flush is content with what is durable in the journal only.",
-        "server/log/writer.py",
+        "server/datapath/log/writer.py",
         "elif log.sync.synced_offset >= log.end_offset",
         "elif log.written_offset >= log.end_offset",
         (JOURNAL + "test_flush_during_a_journal_round_waits_for_the_segment_file",),
@@ -300,7 +300,7 @@ BUGS = (
     Bug(
         "offline log takes appends",
         "A log whose directory failed goes on to append.",
-        "server/log/log.py",
+        "server/datapath/log/log.py",
         "Tail(self.written_offset, 0)\n        self._roll_position = NEVER",
         "Tail(self.written_offset, 0)",
         (WRITER + "test_failure_takes_the_directory_offline_for_good",),

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from tests.planted.bug import Bug
 
-PRODUCERS = "tests/server/log/state/test_producers.py::"
-EPOCHS = "tests/server/log/state/test_epochs.py::"
+PRODUCERS = "tests/server/datapath/state/test_producers.py::"
+EPOCHS = "tests/server/datapath/state/test_epochs.py::"
 RAFT = "tests/server/metadata_store/raft/test_leading.py::"
 SEEDS = "tests/server/test_simulated_node.py::test_fixed_seeds"
 
-REPLICA = "tests/server/replicas/state/test_replica.py::"
+REPLICA = "tests/server/datapath/state/test_replica.py::"
 
 BUGS = (
     Bug(
         "a proposed member does not count",
         "Records are committed without a follower that the controller may already elect.",
-        "server/replicas/state/replica.py",
+        "server/datapath/state/replica.py",
         "proposed = self.proposed_isr or ()",
         "proposed: tuple[int, ...] = ()",
         (REPLICA + "test_a_proposal_stands_until_it_is_refused_or_the_metadata_is_newer",),
@@ -23,7 +23,7 @@ BUGS = (
     Bug(
         "a follower reports what it has not synced",
         "A power cut on all nodes takes acknowledged records from the followers.",
-        "server/replicas/partition.py",
+        "server/datapath/replicas/partition.py",
         "return self.log.durable_offset if self.synced else self.log.written_offset",
         "return self.log.end_offset",
         (
@@ -44,7 +44,7 @@ BUGS = (
     Bug(
         "sequences may skip",
         "A batch whose sequence leaves a gap is appended.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "return sequence == last + 1 or",
         "return sequence >= last + 1 or",
         (PRODUCERS + "test_sequences_must_continue",),
@@ -52,7 +52,7 @@ BUGS = (
     Bug(
         "sequence check off by one",
         "The last record of a producer may be sent again as a batch of its own.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "return sequence == last + 1 or",
         "return sequence in (last, last + 1) or",
         (PRODUCERS + "test_sequences_must_continue",),
@@ -60,7 +60,7 @@ BUGS = (
     Bug(
         "duplicates not recognised",
         "A batch that is sent again is answered with an error instead of its offset.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "if client and (duplicate := entry.duplicate_of(header)):",
         "if not client and (duplicate := entry.duplicate_of(header)):",
         (PRODUCERS + "test_five_batches_are_remembered", SEEDS),
@@ -68,16 +68,16 @@ BUGS = (
     Bug(
         "sequences not checked",
         "A repeated batch is appended again.",
-        "server/log/state/producers.py",
-        "if self.continues(header):",
-        "if True:",
+        "server/datapath/state/producers.py",
+        "and entry.next_sequence == sequence\n",
+        "\n",
         (SEEDS,),
         r"^\d+ violations(.|\n)*T1",
     ),
     Bug(
         "four batches remembered",
         "A producer with five batches in flight gets an error for a retry of the first.",
-        "server/log/state/producer_entry.py",
+        "server/datapath/state/producer_entry.py",
         "BATCHES_KEPT: Final = 5",
         "BATCHES_KEPT: Final = 4",
         (PRODUCERS + "test_five_batches_are_remembered",),
@@ -85,15 +85,15 @@ BUGS = (
     Bug(
         "wrapped sequence restored wrong",
         "The first sequence of a batch that wrapped is one off after a restart.",
-        "server/log/state/producer_entry.py",
+        "server/datapath/state/producer_entry.py",
         "last_sequence - delta + 2**31",
         "last_sequence - delta + 2**31 - 1",
-        ("tests/server/log/state/test_producer_snapshot.py::test_a_sequence_that_wrapped",),
+        ("tests/server/datapath/state/test_producer_snapshot.py::test_a_sequence_that_wrapped",),
     ),
     Bug(
         "zombies may write",
         "A producer with an older epoch than the newest known is not fenced.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "if epoch < entry.epoch:\n                return _INVALID_EPOCH",
         "if epoch < entry.epoch - 1:\n                return _INVALID_EPOCH",
         (PRODUCERS + "test_a_new_epoch_starts_at_zero_and_forgets",),
@@ -101,7 +101,7 @@ BUGS = (
     Bug(
         "stable before the watermark",
         "A transaction counts as decided before its marker is below the high watermark.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "while completed and completed[0][0] < high_watermark:",
         "while completed and completed[0][0] <= high_watermark:",
         (PRODUCERS + "test_the_last_stable_offset_waits_for_decision_and_watermark",),
@@ -109,7 +109,7 @@ BUGS = (
     Bug(
         "open transaction forgotten by a restart",
         "The first offset of an open transaction is not taken from the producer snapshot.",
-        "server/log/state/producers.py",
+        "server/datapath/state/producers.py",
         "if entry.txn_first_offset != NO_OFFSET",
         "if entry.txn_first_offset < NO_OFFSET",
         (PRODUCERS + "test_truncation_and_reload",),
@@ -117,7 +117,7 @@ BUGS = (
     Bug(
         "open transaction expires",
         "A producer with an open transaction is forgotten when it is idle.",
-        "server/log/state/producer_entry.py",
+        "server/datapath/state/producer_entry.py",
         "return self.txn_first_offset < 0 and now_ms",
         "return now_ms",
         (PRODUCERS + "test_idle_producers_are_forgotten",),
@@ -125,7 +125,7 @@ BUGS = (
     Bug(
         "last stable offset is the high watermark",
         "read_committed consumers read open transactions.",
-        "server/replicas/state/replica.py",
+        "server/datapath/state/replica.py",
         "return first_unstable_offset",
         "return self.high_watermark",
         (
@@ -136,7 +136,7 @@ BUGS = (
     Bug(
         "epoch ends at its own start",
         "OffsetForLeaderEpoch answers the start of an epoch instead of its end.",
-        "server/log/state/epochs.py",
+        "server/datapath/state/epochs.py",
         "higher = bisect_right(epochs, epoch)",
         "higher = bisect_right(epochs, epoch - 1)",
         (EPOCHS + "test_where_epochs_end",),
@@ -144,7 +144,7 @@ BUGS = (
     Bug(
         "epoch survives the cut",
         "An epoch that begins exactly at the new log end is kept.",
-        "server/log/state/epochs.py",
+        "server/datapath/state/epochs.py",
         "keep = bisect_right(self._starts, offset - 1)",
         "keep = bisect_right(self._starts, offset)",
         (EPOCHS + "test_the_log_end_moves_back",),

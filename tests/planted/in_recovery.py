@@ -117,10 +117,10 @@ BUGS = (
     Bug(
         "corrupt snapshot believed",
         "A producer snapshot whose CRC is wrong is loaded.",
-        "server/log/state/producer_entry.py",
+        "server/datapath/state/producer_entry.py",
         "if crc32c(body) != crc:",
         "if crc32c(body) == crc and len(body) < 4:",
-        ("tests/server/log/state/test_producer_snapshot.py::test_every_change_is_noticed",),
+        ("tests/server/datapath/state/test_producer_snapshot.py::test_every_change_is_noticed",),
     ),
     Bug(
         "epochs of lost data stay",

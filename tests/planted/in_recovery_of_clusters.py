@@ -47,8 +47,8 @@ BUGS = (
     Bug(
         "a lease outlasts a sleep",
         "Only the monotonic clock ends a lease, and that stands still in a suspended machine.",
-        "server/controller/lease.py",
-        "and clock.wall_ms() < end.wall_ms",
+        "server/datapath/state/lease.py",
+        "and self._wall_ns() // 1_000_000 < end.wall_ms",
         "",
         ("tests/server/test_simulated_cluster.py::test_scenarios_with_more_seeds[histories]",),
         "lease",
@@ -56,8 +56,8 @@ BUGS = (
     Bug(
         "a lease begins before its metadata",
         "A broker that was unfenced again acknowledges as the leader that it no longer is.",
-        "server/controller/lease.py",
-        " or offset < self._offer.grant.offset",
+        "server/datapath/state/lease.py",
+        " or offset < self._offer.offset",
         "",
         ("tests/server/controller/test_lease.py::test_a_replaced_leader_acknowledges_nothing",),
         "has acknowledged",

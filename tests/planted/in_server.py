@@ -32,7 +32,7 @@ BUGS = (
     Bug(
         "any client is a replica",
         "A client without ClusterAction gets the replicas' memory and priority by its client id.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "if not self._logging_in and context.may_act_as_node(self):",
         "if context:",
         ("tests/server/network/test_traffic_classes.py::test_a_higher_class_needs_cluster_action",),
@@ -40,7 +40,7 @@ BUGS = (
     Bug(
         "acknowledged before the sync",
         "The high watermark follows what is written, not what is synced.",
-        "server/replicas/partition.py",
+        "server/datapath/replicas/partition.py",
         "safe = log.durable_offset if self.synced else log.written_offset",
         "safe = log.written_offset",
         (SEEDS,),
@@ -49,7 +49,7 @@ BUGS = (
     Bug(
         "acknowledged before the write",
         "acks=1 is answered when the records are in memory only.",
-        "server/handlers/common/delayed_produce.py",
+        "server/datapath/handlers/delayed_produce.py",
         "end > hosted.local_offset",
         "end > hosted.log.end_offset",
         (PRODUCE + "test_an_answer_comes_when_the_records_are_where_it_says",),
@@ -57,9 +57,9 @@ BUGS = (
     Bug(
         "acknowledged one early",
         "acks=all is answered when the high watermark is one record short.",
-        "server/replicas/partition.py",
-        "while waiting and waiting[0][0] <= high_watermark:",
-        "while waiting and waiting[0][0] <= high_watermark + 1:",
+        "server/datapath/replicas/partition.py",
+        "self._acks.release(self, self.replica.high_watermark)",
+        "self._acks.release(self, self.replica.high_watermark + 1)",
         (
             "tests/server/replicas/test_partitions.py::test_a_waiter_completes_at_its_offset_and_not_before",
         ),
@@ -67,7 +67,7 @@ BUGS = (
     Bug(
         "read beyond the high watermark",
         "Consumers are given records that may still be lost.",
-        "server/handlers/common/delayed_fetch.py",
+        "server/datapath/handlers/delayed_fetch.py",
         "if self.committed_only else result.high_watermark",
         "if self.committed_only else hosted.log.end_offset",
         (SEEDS,),
@@ -76,15 +76,15 @@ BUGS = (
     Bug(
         "aborted transactions not named",
         "read_committed consumers are not told which records to leave out.",
-        "server/handlers/common/delayed_fetch.py",
-        "at_least_one=first,\n                    aborted=self.committed_only,",
-        "at_least_one=first,\n                    aborted=False,",
+        "server/handlers/common/stored_reads.py",
+        "aborted=fetch.committed_only,\n                span",
+        "aborted=False,\n                span",
         (FETCH + "test_read_committed_stops_at_open_transactions_and_names_aborted_ones",),
     ),
     Bug(
         "session forgets a partition",
         "A partition that did not fit into a response is not looked at again until it changes.",
-        "server/replicas/fetch_sessions.py",
+        "server/datapath/replicas/fetch_sessions.py",
         "(unread and not has_data) or ",
         "",
         (FETCH + "test_sessions_take_turns_between_partitions",),
@@ -92,23 +92,23 @@ BUGS = (
     Bug(
         "session is not told",
         "A long poll does not hear of new records of its partition.",
-        "server/replicas/fetch_sessions.py",
-        "partition.hosted = hosted\n            if hosted is not None:\n                self._watch(hosted, key)",
-        "partition.hosted = hosted",
+        "server/datapath/replicas/fetch_sessions.py",
+        "hosted.add_reader(self, self.session.replica_id >= 0)",
+        "pass",
         (FETCH + "test_a_parked_poll_is_woken_by_what_it_waits_for",),
     ),
     Bug(
         "nothing beside those who do not read",
         "Clients that do not read their answers keep everybody else from the smallest event.",
-        "server/handlers/common/delayed_fetch.py",
-        "budget -= max(0, self._response_bytes - FETCH_CROWDED_BYTES)",
+        "server/datapath/handlers/delayed_fetch.py",
+        "budget -= max(0, self.response_bytes - FETCH_CROWDED_BYTES)",
         "budget = 0",
         (FETCH + "test_small_batches_arrive_when_response_memory_is_exhausted",),
     ),
     Bug(
         "a part of a batch counts for nothing",
         "Who waits for as much as it may get waits in vain: the rest of a batch, which is not sent, is missing.",
-        "server/handlers/common/delayed_fetch.py",
+        "server/handlers/common/stored_reads.py",
         "len(result.records) + found.withheld",
         "len(result.records)",
         (WHOLE + "test_a_fetch_for_its_maximum_does_not_wait_for_the_rest_of_a_batch",),
@@ -116,7 +116,7 @@ BUGS = (
     Bug(
         "the next request waits for the one behind it",
         "Who once sent byte by byte is read late for ever: the kernel goes on collecting.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "self._expect(frame, 1)\n",
         "self._memory.limit\n",
         (TRICKLE + "test_a_trickling_frame_is_read_when_the_rest_has_arrived",),
@@ -124,7 +124,7 @@ BUGS = (
     Bug(
         "session waits for nobody",
         "A lost connection takes away the waiter of the next poll of its session.",
-        "server/handlers/common/delayed_fetch.py",
+        "server/datapath/handlers/delayed_fetch.py",
         "if self.session.waiter == self._wake:",
         "if self.session.waiter is not None:",
         (FETCH + "test_a_lost_connection_does_not_take_the_next_poll_of_its_session_with_it",),
@@ -143,7 +143,7 @@ BUGS = (
     Bug(
         "session keeps its epoch",
         "A fetch session takes the same request twice.",
-        "server/replicas/fetch_sessions.py",
+        "server/datapath/replicas/fetch_sessions.py",
         "session.epoch = next_epoch(epoch)",
         "session.epoch = epoch",
         (SESSIONS + "test_a_session_is_found_and_advances",),
@@ -151,7 +151,7 @@ BUGS = (
     Bug(
         "a read is begun in one go",
         "Thousands of small requests of one read hold the loop together.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "left -= 1\n            self._receive(",
         "self._receive(",
         (FRAMING + "test_one_read_begins_few_requests_in_each_turn_of_the_loop",),
@@ -159,7 +159,7 @@ BUGS = (
     Bug(
         "a backlog is begun in one go",
         "What waited for one answer holds the loop, however much it is.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "left -= 1\n            backlog.popleft()",
         "backlog.popleft()",
         (FRAMING + "test_what_waited_for_an_answer_begins_in_few_requests_at_a_time",),
@@ -167,7 +167,7 @@ BUGS = (
     Bug(
         "answers out of order",
         "An answer that is there at once overtakes those of earlier requests.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "elif self.pending:\n            request.payload = payload",
         "elif self._pending_other:\n            request.payload = payload",
         (CONNECTION + "test_an_immediate_answer_waits_for_earlier_ones",),
@@ -175,15 +175,15 @@ BUGS = (
     Bug(
         "anything overtakes a commit",
         "Requests of any kind begin while a commit is not answered.",
-        "server/network/connection.py",
-        "or OVERLAP[frame[5]] != OVERLAP[pending[-1].api_key]",
+        "server/datapath/network/connection.py",
+        " or OVERLAP[head[5]] != OVERLAP[pending[-1].api_key]",
         "",
         (CONNECTION + "test_heartbeats_and_commits_overlap_each_other_and_nothing_else",),
     ),
     Bug(
         "produce overtakes produce",
         "A batch whose records are checked off the loop is overtaken by the next one.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "self._pending_other |= request.exclusive",
         "pass",
         (CONNECTION + "test_an_exclusive_produce_is_not_overtaken",),
@@ -191,7 +191,7 @@ BUGS = (
     Bug(
         "whole frames cost nothing",
         "Produce requests that wait for a slow disk may fill the memory, one for each connection.",
-        "server/network/memory_budget.py",
+        "server/datapath/network/memory_budget.py",
         "if self.parked > PARKED_BYTES:",
         "if self.parked > PARKED_BYTES * PARKED_BYTES:",
         (
@@ -202,7 +202,7 @@ BUGS = (
     Bug(
         "a poll keeps its request",
         "A long poll holds the bytes of its request for as long as its client likes.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "request.forget_frame()\n                return",
         "return",
         (MEMORY + "test_a_request_that_waits_does_not_keep_its_bytes",),
@@ -210,7 +210,7 @@ BUGS = (
     Bug(
         "the end before the answers",
         "A client that ends its half of the connection misses the answers to what it has asked.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "if self._ended and not (self.pending or self.backlog or self._uncut):",
         "if self._ended:",
         (
@@ -221,7 +221,7 @@ BUGS = (
     Bug(
         "members wait when they are gone",
         "The connection of a member that is gone stays open until the others have joined.",
-        "server/network/connection.py",
+        "server/datapath/network/connection.py",
         "elif self.responses.transport is not None:",
         "elif self.responses.transport is None:",
         (
@@ -262,7 +262,7 @@ BUGS = (
     Bug(
         "acks=0 answered",
         "A refused batch of an acks=0 producer is answered, which it takes for a later answer.",
-        "server/handlers/common/delayed_produce.py",
+        "server/datapath/handlers/delayed_produce.py",
         "if self.acks == ACKS_NONE:",
         "if self.acks == ACKS_NONE and not self.failed:",
         (PRODUCE + "test_a_refused_batch_closes_the_connection_of_an_acks_none_producer",),
@@ -270,8 +270,8 @@ BUGS = (
     Bug(
         "waits at a partition that is gone",
         "A request waits for an acknowledgement of a partition that was deleted meanwhile.",
-        "server/handlers/common/delayed_produce.py",
-        "self._late[hosted], self.failed = error, True",
+        "server/datapath/handlers/delayed_produce.py",
+        "late[hosted], self.late, self.failed = error, late, True",
         "pass",
         (PRODUCE + "test_a_partition_that_goes_while_others_are_checked_is_answered",),
     ),
@@ -286,7 +286,7 @@ BUGS = (
     Bug(
         "no back-pressure of the disk",
         "Producers are read from however much waits in memory for a slow disk.",
-        "server/log/writer.py",
+        "server/datapath/log/writer.py",
         "return self._writing_bytes + behind > self.waiting_max",
         "return behind < 0",
         (PRODUCE + "test_producers_wait_while_the_disk_does_not_keep_up",),
@@ -302,7 +302,7 @@ BUGS = (
     Bug(
         "sessions without bound",
         "Fetch sessions remember as many partitions as clients can think of.",
-        "server/replicas/fetch_sessions.py",
+        "server/datapath/replicas/fetch_sessions.py",
         "over = self.partitions + size - self.partitions_max",
         "over = 0",
         (FETCH + "test_sessions_remember_a_bounded_number_of_partitions",),
@@ -310,7 +310,7 @@ BUGS = (
     Bug(
         "damage told as a failing disk",
         "A reader of a damaged batch is told to ask for metadata, and asks for ever.",
-        "server/handlers/common/delayed_fetch.py",
+        "server/handlers/common/stored_reads.py",
         "if isinstance(failure, LogDamaged):",
         "if isinstance(failure, OffsetOutOfRange):",
         (FETCH + "test_damage_in_a_file_is_reported_and_the_rest_is_served",),
@@ -318,9 +318,9 @@ BUGS = (
     Bug(
         "time of append not in the index",
         "With LogAppendTime the indexes hold the time that the producer claimed.",
-        "server/replicas/append.py",
-        "max_timestamp=now_ms, attributes",
-        "attributes",
+        "server/datapath/replicas/appending.py",
+        "            covered = _stamp(batch, now_ms)\n        data, start = batch.data, batch.start\n",
+        "            data, start = batch.data, batch.start\n            covered = _stamp(batch, now_ms)\n        else:\n            data, start = batch.data, batch.start\n",
         (FETCH + "test_times_of_append_are_what_is_looked_for",),
     ),
     Bug(
@@ -400,8 +400,8 @@ BUGS = (
     Bug(
         "what comes during a slow look",
         "An event that comes while a Fetch reads from the disk is told when the next one comes.",
-        "server/replicas/fetch_sessions.py",
-        " or key in self.news",
+        "server/datapath/replicas/fetch_sessions.py",
+        " or partition.changed_in == self.looks",
         "",
         (
             "tests/server/handlers/test_cold_fetch.py"

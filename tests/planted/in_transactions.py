@@ -97,8 +97,8 @@ BUGS: Final = (
         "guard not asked for",
         "Records that were verified before the marker are appended behind it.",
         "server/replicas/append.py",
-        "code, duplicate = log.producers.check(header, guard, verify=verified)",
-        "code, duplicate = log.producers.check(header, guard, verify=False)",
+        "batch.guard, verify=batch.verified)",
+        "batch.guard, verify=False)",
         (NODE + "test_old_bug_a_delayed_produce_of_a_plain_transaction_opens_no_hanging_one",),
     ),
     Bug(
@@ -112,7 +112,7 @@ BUGS: Final = (
     Bug(
         "transactional records without an id",
         "Who names no transactional id may write in a transaction that is open.",
-        "server/handlers/produce.py",
+        "server/datapath/handlers/delayed_produce.py",
         "if name is None or not broker",
         "if name is not None and not broker",
         (NODE + "test_records_of_a_transaction_need_its_id_in_the_request",),

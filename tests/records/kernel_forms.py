@@ -23,7 +23,7 @@ class Form(NamedTuple):
     decoding: ModuleType
     encoding: ModuleType
     hashing: ModuleType
-    producing: ModuleType
+    checking: ModuleType
 
 
 def _from_source(name: str) -> ModuleType:
@@ -40,6 +40,7 @@ FORMS = [RUNNING]
 if kernels.COMPILED:
     FORMS.append(Form(*map(_from_source, Form._fields)))
     vars(FORMS[1].encoding)["Cursor"] = FORMS[1].decoding.Cursor
+    vars(FORMS[1].checking)["check_records"] = FORMS[1].decoding.check_records
 
 
 class Row(NamedTuple):

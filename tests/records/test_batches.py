@@ -10,14 +10,16 @@ from hypothesis import strategies as st
 
 from barnabas.records.batch import crc_valid, iter_batches, read_header
 from barnabas.records.builder import NewRecord, build_batch, rebuild_batch
-from barnabas.records.compression import compress, decompress
+from barnabas.records.compression import compress
 from barnabas.records.control import EndMarker, build_marker, read_marker
 from barnabas.records.errors import CorruptRecord
+from barnabas.records.kernels.checking import ProduceRules
+from barnabas.records.kernels.inflating import decompress
 from barnabas.records.record import Record, decode_columns, read_records
-from barnabas.records.validate import ProduceRules, check_produce, walk
-from barnabas.server.log.state.epochs import LeaderEpochs
-from barnabas.server.log.state.producer_entry import decode_snapshot, encode_snapshot
-from barnabas.server.log.state.producers import ProducerStates
+from barnabas.records.validate import check_produce, walk
+from barnabas.server.datapath.state.epochs import LeaderEpochs
+from barnabas.server.datapath.state.producer_entry import decode_snapshot, encode_snapshot
+from barnabas.server.datapath.state.producers import ProducerStates
 
 INT64 = st.integers(-(2**62), 2**62)
 CONTENT = st.none() | st.binary(max_size=300)

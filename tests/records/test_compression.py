@@ -9,17 +9,10 @@ from random import Random
 import cramjam
 import pytest
 
-from barnabas.records.compression import (
-    GZIP_STEP,
-    LZ4_BLOCK,
-    LZ4_LONG_BLOCK,
-    XERIAL_MAGIC,
-    Codec,
-    compress,
-    decompress,
-)
+from barnabas.records.compression import LZ4_BLOCK, LZ4_LONG_BLOCK, Codec, compress
 from barnabas.records.errors import CorruptRecord, InflateLimit
-from barnabas.records.frames import with_lz4_header_checksum
+from barnabas.records.kernels.frames import with_lz4_header_checksum
+from barnabas.records.kernels.inflating import GZIP_STEP, XERIAL_MAGIC, decompress
 
 COMPRESSING = [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD]
 TEXT = b"The quick brown fox jumps over the lazy dog. " * 5000  # 220 KiB: several blocks

@@ -15,10 +15,12 @@ import pytest
 
 from barnabas.records.batch import HEADER, iter_batches, write_crc
 from barnabas.records.builder import NewRecord, build_batch
-from barnabas.records.compression import XERIAL_MAGIC, Codec, compress, decompress
+from barnabas.records.compression import Codec, compress
 from barnabas.records.errors import CorruptRecord, InflateLimit
+from barnabas.records.kernels.checking import ProduceRules
+from barnabas.records.kernels.inflating import XERIAL_MAGIC, decompress
 from barnabas.records.record import read_records
-from barnabas.records.validate import ProduceRules, check_produce, walk
+from barnabas.records.validate import check_produce, walk
 
 LIMIT = 1 << 20
 ROWS: list[NewRecord] = [
@@ -229,7 +231,7 @@ def test_claims_below_the_limit_are_not_believed_either() -> None:
 
 MEASURE = """
     import sys
-    from barnabas.records.compression import decompress
+    from barnabas.records.kernels.inflating import decompress
     from barnabas.records.errors import InflateLimit
 
     def status(name):

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from barnabas import native
 from barnabas.records import kernels
 
 pytestmark = pytest.mark.processes
 
 ASK = """
 import barnabas.records.kernels as k, barnabas.records.kernels.hashing as h
-print(k.FORM, h.murmur2(b""), h.__file__.endswith(".py"), k.build_folder(), sep="\\n")
+print(k.WHY_PLAIN, h.murmur2(b""), h.__file__.endswith(".py"), k.KERNELS.build_folder(), sep="\\n")
 """
 
 
@@ -26,6 +27,8 @@ def copy(tmp_path: Path) -> Path:
     """The kernels alone, with their build if there is one."""
     folder = tmp_path / "barnabas/records/kernels"
     shutil.copytree(Path(kernels.__file__).parent, folder)
+    for name in ("native.py", "records/batch.py"):
+        shutil.copy(Path(native.__file__).parent / name, folder.parents[1] / name)
     (folder.parent / "errors.py").write_text("class CorruptRecord(Exception): ...")
     for package in folder.parents[:2]:
         (package / "__init__.py").touch()
@@ -42,21 +45,27 @@ def ask(copy: Path, form: str = "") -> list[str]:
 
 def test_an_edit_is_never_hidden(copy: Path) -> None:
     if kernels.COMPILED:
-        assert ask(copy)[:3] == ["compiled", "275646681", "False"]
+        assert ask(copy)[:3] == ["None", "275646681", "False"]
     with (copy / "hashing.py").open("a") as source:
         source.write("\ndef murmur2(data):\n    return 7\n")
     form, value, plain, _ = ask(copy)
-    assert (form.partition(":")[0], value, plain) == ("plain Python", "7", "True")
+    assert (form == "None", value, plain) == (False, "7", "True")
+
+
+def test_an_edit_of_a_constant_that_the_build_has_copied_is_not_hidden(copy: Path) -> None:
+    with (copy.parent / "batch.py").open("a") as source:
+        source.write("\nHEADER_SIZE = 62\n")
+    assert ask(copy)[2] == "True"
 
 
 def test_a_build_that_does_not_load_is_passed_over(copy: Path) -> None:
     form, _, plain, folder = ask(copy, "plain")
-    assert (form, plain) == ("plain Python: BARNABAS_KERNELS=plain is set", "True")
+    assert (form, plain) == ("BARNABAS_KERNELS=plain is set", "True")
     Path(folder).mkdir(parents=True, exist_ok=True)
-    for name in kernels.module_names():
+    for name in ["shared__mypyc", *(each.split(".")[-1] for each in native.KERNELS.modules())]:
         path = Path(folder, name + EXTENSION_SUFFIXES[0])
-        if name == "hashing" or not path.exists():
+        if name == "shared__mypyc" or not path.exists():
             path.write_bytes(b"no library")
     form, *rest, _ = ask(copy)
-    assert form.startswith("plain Python: the build does not load")
+    assert form.startswith("the build does not load")
     assert rest == ["275646681", "True"]

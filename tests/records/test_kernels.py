@@ -10,18 +10,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from barnabas.records.batch import APPEND_TIME_BIT, HEADER_SIZE, read_header
+from barnabas.records.batch import APPEND_TIME_BIT, HEADER_SIZE, read_header, write_crc
 from barnabas.records.builder import build_batch, recode_batch
-from barnabas.records.record import as_int64
-from barnabas.records.validate import (
+from barnabas.records.kernels.checking import (
     KEEP_CODEC,
     UNBOUNDED_MS,
     UNBOUNDED_RECORD,
     ProduceRules,
-    WalkResult,
-    stays_as_it_is,
-    walk,
 )
+from barnabas.records.record import as_int64
+from barnabas.records.validate import WalkResult, check_produce, stays_as_it_is, walk
 from tests.records.kernel_forms import FORMS, RUNNING, Row, assert_readers_agree, naive_decode
 from tests.records.malformed_records import FIRST, SECOND, THIRD
 
@@ -138,6 +136,7 @@ def test_a_batch_stays_exactly_when_it_keeps_the_rules(rows, before, after, comp
     assert stays_as_it_is(bytes(batch[HEADER_SIZE:]), read_header(batch), rules, 100) == good
 
 
+NOW = 1_700_000_000_000
 RULE_VALUES = {
     "max_bytes": [9999],
     "segment_bytes": [9999],
@@ -182,3 +181,41 @@ def test_the_fast_path_passes_only_what_the_walk_leaves_alone(seed, monkeypatch)
             walked = walk(batch, header, rules, 100, limit=9999)
             assert walked == WalkResult(0, None, [], None), (chosen, batch)
     assert passed > 200
+
+
+def test_a_batch_that_passes_within_a_request_is_one_that_the_full_check_leaves_alone(seed):
+    draw, passed = Random(seed), 0
+    for _ in range(10_000):
+        records = [
+            (draw.choice([b"k", b"k", None]), b"v", NOW + draw.randint(-60, 60), ())
+            for _ in range(draw.randint(1, 3))
+        ]
+        data = build_batch(records, producer_id=draw.randint(-1, 1), base_sequence=0)
+        if changed := draw.random() < 0.8:
+            data[draw.randrange(len(data))] ^= 1 << draw.randrange(8)
+            if draw.random() < 0.9:
+                write_crc(data, 0, len(data))
+        given = dict(  # noqa: C408
+            full=True,
+            max_bytes=1000,
+            segment_bytes=1000,
+            append_time=draw.random() < 0.2,
+            compacted=draw.random() < 0.3,
+            before_ms=draw.choice([50, UNBOUNDED_MS]),
+            after_ms=draw.choice([50, UNBOUNDED_MS]),
+        )
+        rules, frame = ProduceRules(**given), b"...%s..." % data
+        (ordinary,) = {
+            not each.checking.check_batch(
+                frame, 3, len(data), data[21:], each.checking.ProduceRules(**given), NOW, 13
+            )
+            for each in FORMS
+        }
+        if ordinary or not changed:
+            code, header, _ = check_produce(data, rules, NOW, 13)
+            assert not code
+            assert ordinary == (
+                walk(data, header, rules, NOW, limit=1000) == WalkResult(0, None, [], None)
+            )
+        passed += ordinary
+    assert passed > 1000

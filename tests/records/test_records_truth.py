@@ -14,10 +14,11 @@ from barnabas.records.builder import NewRecord, build_batch, rebuild_batch
 from barnabas.records.compression import Codec, compress
 from barnabas.records.control import EndMarker, build_marker, read_marker
 from barnabas.records.errors import CorruptRecord
+from barnabas.records.kernels.checking import UNBOUNDED_MS, ProduceRules
 from barnabas.records.legacy import iter_messages, message_crc_valid, unwrap
 from barnabas.records.record import Record, read_records
-from barnabas.records.validate import UNBOUNDED_MS, ProduceRules, check_produce, walk
-from barnabas.server.log.state.producer_entry import (
+from barnabas.records.validate import check_produce, walk
+from barnabas.server.datapath.state.producer_entry import (
     ProducerEntry,
     SentBatch,
     decode_snapshot,

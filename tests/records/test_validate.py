@@ -14,14 +14,9 @@ from barnabas.records.batch import (
     write_crc,
 )
 from barnabas.records.builder import NewRecord, build_batch, encode_record, recode_batch
+from barnabas.records.kernels.checking import ProduceRules
 from barnabas.records.record import read_records
-from barnabas.records.validate import (
-    MAX_RECORD_ERRORS,
-    ProduceRules,
-    WalkResult,
-    check_produce,
-    walk,
-)
+from barnabas.records.validate import MAX_RECORD_ERRORS, WalkResult, check_produce, walk
 from barnabas.wire.errors import ErrorCode
 
 NOW = 1_700_000_000_000

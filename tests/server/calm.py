@@ -11,7 +11,7 @@ from barnabas.records.builder import build_batch
 from barnabas.records.record import Record, read_records
 from barnabas.server.authorization.authorizer import Authorizer
 from barnabas.server.broker import Broker
-from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.testing.sim import SimWorld
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message

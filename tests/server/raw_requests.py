@@ -11,7 +11,7 @@ from types import FrameType
 from typing import Any
 
 import barnabas
-from barnabas.server.network.connection import Connection
+from barnabas.server.datapath.network.connection import Connection
 from barnabas.server.node import Node
 from barnabas.wire import codec
 from barnabas.wire.message import Message

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.flush import Flush
-from barnabas.server.log.log import Log
 from barnabas.wire.messages.produce_request import (
     PartitionProduceData,
     ProduceRequest,

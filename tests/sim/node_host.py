@@ -103,6 +103,6 @@ def journals_for(seed: int) -> Iterator[None]:
     """With odd seeds, journals and tails are so small that they fill up many times."""
     with ExitStack() as stack:
         if seed % 2:
-            stack.enter_context(patch("barnabas.server.log.writer.CAPACITY", 4096))
+            stack.enter_context(patch("barnabas.server.datapath.log.writer.CAPACITY", 4096))
             stack.enter_context(patch("barnabas.server.log.manager.CACHE_BYTES", 16_384))
         yield

@@ -71,7 +71,7 @@ _EXIT_CODES = "\b\nExit codes:\n" + "\n".join(
 
 def _print_version(ctx: click.Context, _option: click.Parameter, asked: bool) -> None:
     if asked and not ctx.resilient_parsing:
-        from barnabas.records.kernels import FORM
+        from barnabas.server.datapath import FORM
 
         click.echo(f"barnabas, version {__version__}\nkernels: {FORM}")
         ctx.exit()

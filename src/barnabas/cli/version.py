@@ -9,7 +9,7 @@ import click
 from barnabas import __version__
 from barnabas.cli.common.options import examples, output_option
 from barnabas.cli.common.output import emit
-from barnabas.records.kernels import COMPILED, FORM
+from barnabas.server.datapath import COMPILED, FORM
 
 
 @click.command(

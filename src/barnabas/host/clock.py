@@ -70,12 +70,13 @@ class HostClock:
     runs, do not assume that they have passed.
     """
 
-    __slots__ = ("_freezable", "_loop", "monotonic_ns")
+    __slots__ = ("_freezable", "_loop", "monotonic_ns", "wall_ns")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._freezable = isinstance(loop, asyncio.BaseEventLoop)  # uvloop reads the clock in C
         self.monotonic_ns = _monotonic_ns
+        self.wall_ns = time.time_ns
 
     def wall_ms(self) -> int:
         """Milliseconds since the epoch; may jump."""

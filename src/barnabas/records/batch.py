@@ -20,10 +20,20 @@ LOG_OVERHEAD: Final = 12
 """Bytes of base offset and length, which the length itself does not count."""
 
 MIN_BATCH_LENGTH: Final = HEADER_SIZE - LOG_OVERHEAD
+
+# Where the header's fields are. The base offset comes first.
+LENGTH_OFFSET: Final = 8
+LEADER_EPOCH_OFFSET: Final = 12
 MAGIC_OFFSET: Final = 16
 CRC_OFFSET: Final = 17
 ATTRIBUTES_OFFSET: Final = 21
+LAST_DELTA_OFFSET: Final = 23
+BASE_TIMESTAMP_OFFSET: Final = 27
 MAX_TIMESTAMP_OFFSET: Final = 35
+PRODUCER_ID_OFFSET: Final = 43
+PRODUCER_EPOCH_OFFSET: Final = 51
+BASE_SEQUENCE_OFFSET: Final = 53
+RECORDS_COUNT_OFFSET: Final = 57
 
 MAGIC: Final = 2
 CODEC_MASK: Final = 0x07

@@ -13,9 +13,10 @@ from struct import error as StructError
 from typing import Final, NamedTuple
 
 from barnabas.records.batch import APPEND_TIME_BIT, CODEC_MASK, LOG_OVERHEAD, NO_TIMESTAMP
-from barnabas.records.compression import Codec, decompress
+from barnabas.records.compression import Codec
 from barnabas.records.errors import CorruptRecord
-from barnabas.records.frames import with_lz4_header_checksum
+from barnabas.records.kernels.frames import with_lz4_header_checksum
+from barnabas.records.kernels.inflating import decompress
 from barnabas.records.record import Record
 from barnabas.wire.primitives import Buffer
 

@@ -8,10 +8,10 @@ from itertools import repeat
 from typing import Final, NamedTuple
 
 from barnabas.records.batch import HEADER_SIZE, MAGIC, BatchHeader, read_header
-from barnabas.records.compression import decompress
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.kernels import COMPILED
 from barnabas.records.kernels.decoding import MIN_RECORD_SIZE, Cursor, Headers, decode_next
+from barnabas.records.kernels.inflating import decompress
 from barnabas.wire.primitives import Buffer
 
 __all__ = [

@@ -1,8 +1,8 @@
 """What a leader checks before it appends a produced batch, in Kafka's order, with Kafka's codes.
 
-`check_produce` looks at the header alone (a microsecond) and says when that is not enough; then
-`stays_as_it_is` passes the usual batch at the kernel's speed, and `walk` decides about any other, off
-the event loop if need be. All are pure. The caller then
+`kernels/checking.py` has the rules by which a batch passes as it is. This module says what is wrong
+with any other, or mends it. `check_produce` looks at the header alone and says when that is not
+enough; then `walk` decides, off the event loop if need be. Both are pure. The caller then
 appends `header.size` bytes (or the replacement), stamped with `set_append_time` on topics with
 `message.timestamp.type=LogAppendTime`, and with `assign`ed offset and epoch.
 
@@ -11,14 +11,11 @@ Sources: ProduceRequest.validateRecords, UnifiedLog.analyzeAndValidateRecords, L
 
 from __future__ import annotations
 
-from struct import error as StructError
 from typing import Final, NamedTuple
 
 from barnabas.records.batch import (
     APPEND_TIME_BIT,
     ATTRIBUTES_OFFSET,
-    CODEC_MASK,
-    CONTROL_BIT,
     HEADER,
     HEADER_SIZE,
     KNOWN_ATTRIBUTES,
@@ -27,95 +24,34 @@ from barnabas.records.batch import (
     MAGIC_OFFSET,
     NO_TIMESTAMP,
     BatchHeader,
+    read_header,
     write_crc,
 )
 from barnabas.records.builder import recode_batch
-from barnabas.records.checksum import crc32c
-from barnabas.records.compression import Codec, decompress
 from barnabas.records.errors import CorruptRecord, InflateLimit
-from barnabas.records.kernels.decoding import Cursor, check_records
+from barnabas.records.kernels.checking import (
+    KEEP_CODEC,
+    MUST_WALK,
+    ProduceRules,
+    check_header,
+    records_pass,
+)
+from barnabas.records.kernels.decoding import Cursor
 from barnabas.records.kernels.encoding import renumber
+from barnabas.records.kernels.inflating import decompress
 from barnabas.records.legacy import MIN_MESSAGE_SIZE
 from barnabas.records.record import as_int64
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.primitives import Buffer, read_uvarint
 
-UNBOUNDED_MS: Final = 0x7FFFFFFFFFFFFFFF
-"""The default of `message.timestamp.before.max.ms`: no bound."""
-
-UNBOUNDED_RECORD: Final = 2147483639
-"""The default of `max.decompressed.message.bytes`: no bound."""
-
-KEEP_CODEC: Final = -1
-"""`compression.type=producer`: batches stay as they were sent."""
-
 MAX_RECORD_ERRORS: Final = 1000
 """Errors listed for one batch. Kafka lists them all, a million if it must."""
-
-FIRST_ZSTD_PRODUCE_VERSION: Final = 7
 
 _INVALID_RECORD: Final = int(ErrorCode.INVALID_RECORD)
 _INVALID_TIMESTAMP: Final = int(ErrorCode.INVALID_TIMESTAMP)
 _CORRUPT: Final = int(ErrorCode.CORRUPT_MESSAGE)
 _TOO_LARGE: Final = int(ErrorCode.MESSAGE_TOO_LARGE)
 _LARGER_THAN_SEGMENT: Final = int(ErrorCode.RECORD_LIST_TOO_LARGE)
-_BAD_CODEC: Final = int(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
-
-_LAST_CODEC: Final = int(Codec.ZSTD)
-_unpack_header: Final = HEADER.unpack_from
-_new: Final = tuple.__new__
-
-
-class ProduceRules:
-    """What a topic's configs mean for a produced batch; made once per change of configs.
-
-    `codec` is `compression.type` as a number or `KEEP_CODEC`, `level` that of the codec;
-    `full` is the setting `validation=full`, Kafka's rule for every record of every batch;
-    `max_record_bytes` limits each record of a compressed batch.
-    """
-
-    __slots__ = (
-        "after_ms",
-        "append_time",
-        "before_ms",
-        "bounds",
-        "codec",
-        "compacted",
-        "level",
-        "max_bytes",
-        "max_record_bytes",
-        "segment_bytes",
-        "size_limit",
-        "walk_all",
-    )
-
-    def __init__(
-        self,
-        *,
-        max_bytes: int,
-        segment_bytes: int,
-        append_time: bool = False,
-        before_ms: int = UNBOUNDED_MS,
-        after_ms: int = UNBOUNDED_MS,
-        codec: int = KEEP_CODEC,
-        level: int | None = None,
-        compacted: bool = False,
-        full: bool = False,
-        max_record_bytes: int = UNBOUNDED_RECORD,
-    ) -> None:
-        self.max_record_bytes = max_record_bytes
-        self.max_bytes = max_bytes
-        self.segment_bytes = segment_bytes
-        self.size_limit = min(max_bytes, segment_bytes)
-        self.append_time = append_time
-        self.before_ms = before_ms
-        self.after_ms = UNBOUNDED_MS if append_time else after_ms
-        self.codec = codec
-        self.level = level
-        self.compacted = compacted
-        #: For `kernels.producing.is_ordinary`.
-        self.bounds = (UNBOUNDED_MS if append_time else before_ms, self.after_ms, compacted)
-        self.walk_all = full or compacted or (not append_time and before_ms < UNBOUNDED_MS)
 
 
 class WalkResult(NamedTuple):
@@ -134,54 +70,18 @@ def check_produce(
     """(error code, header, whether `walk` must decide) of the records of one partition.
 
     `version` is that of the Produce request. The header is None only with an error.
-
-    Header and records can disagree despite a valid CRC. This check trusts the count, the largest
-    timestamp, and that inner offsets run from 0. For an honest `max_timestamp` the bound after now is
-    Kafka's rule exactly: some record breaks it if and only if the largest does. A header that claims
-    less than its records hold slips through; one that claims more is walked, and so is one that
-    claims less than its own first timestamp: older sarama leaves it at -1, and retention and the
-    search by time go by it.
     """
-    try:
-        header = _unpack_header(buf)
-    except StructError:
+    size = len(buf)
+    if size < HEADER_SIZE:
         return odd_bytes(buf), None, False
-    base, length, _, magic, crc, attributes, delta, first, latest, producer, _, sequence, count = (
-        header
-    )
-    size = length + LOG_OVERHEAD
-    if magic != MAGIC or size != len(buf) or length < HEADER_SIZE - LOG_OVERHEAD:
-        code = odd_bytes(buf)
-        if code:
+    header = read_header(buf)
+    if header.magic != MAGIC or header.size != size:
+        if code := odd_bytes(buf):
             return code, None, False
-        buf = memoryview(buf)[:size]
-    codec = attributes & CODEC_MASK
-    if codec == _LAST_CODEC and version < FIRST_ZSTD_PRODUCE_VERSION:
-        return _BAD_CODEC, None, False
-    if base:
-        return _INVALID_RECORD, None, False
-    if size > rules.size_limit:
-        return (_TOO_LARGE if size > rules.max_bytes else _LARGER_THAN_SEGMENT), None, False
-    if crc32c(buf[ATTRIBUTES_OFFSET:]) != crc:
-        return _CORRUPT, None, False
-    if codec > _LAST_CODEC:
-        return _BAD_CODEC, None, False
-    if (
-        count != delta + 1
-        or count <= 0
-        or attributes & CONTROL_BIT
-        or (sequence < 0 and producer >= 0)
-    ):
-        return _INVALID_RECORD, None, False
-    must_walk = (
-        rules.walk_all
-        or attributes & APPEND_TIME_BIT != 0
-        or (codec != rules.codec and rules.codec >= 0)
-        or (codec != 0 and rules.max_record_bytes < UNBOUNDED_RECORD)
-        or latest - now_ms > rules.after_ms
-        or (latest < first and not rules.append_time)
-    )
-    return 0, _new(BatchHeader, header), must_walk
+        size = header.size
+    covered = memoryview(buf)[ATTRIBUTES_OFFSET:size]
+    code = check_header(bytes(buf[:HEADER_SIZE]), 0, size, covered, rules, now_ms, version)
+    return (code, None, False) if code > 0 else (0, header, code == MUST_WALK)
 
 
 def odd_bytes(buf: Buffer) -> int:
@@ -220,25 +120,7 @@ def _whole_batch(view: memoryview, pos: int) -> tuple[int, int]:
 
 def stays_as_it_is(data: bytes, header: BatchHeader, rules: ProduceRules, now_ms: int) -> bool:
     """Whether `walk` would neither refuse nor change a batch with these records (inflated)."""
-    try:
-        lowest, highest, in_order, keyed = check_records(data, header.records_count)
-    except CorruptRecord:
-        return False
-    attributes, base, latest = header.attributes, header.base_timestamp, header.max_timestamp
-    earliest = base + lowest
-    return (
-        in_order
-        and latest == base + highest
-        and earliest >= NO_TIMESTAMP
-        and not attributes & APPEND_TIME_BIT
-        and (keyed or not rules.compacted)
-        and (len(data) <= rules.max_record_bytes or not attributes & CODEC_MASK)
-        and (rules.codec == KEEP_CODEC or rules.codec == attributes & CODEC_MASK)
-        and (
-            rules.append_time
-            or (now_ms - earliest <= rules.before_ms and latest - now_ms <= rules.after_ms)
-        )
-    )
+    return records_pass(HEADER.pack(*header), 0, data, 0, len(data), rules, now_ms)
 
 
 def walk(

@@ -19,13 +19,14 @@ from barnabas.server.controller.controller import Controller
 from barnabas.server.controller.producer_ids import ProducerIdAllocator
 from barnabas.server.coordinators.parts import ShardLogs
 from barnabas.server.coordinators.registry import Coordinators
+from barnabas.server.datapath.network.memory_budget import budgets
+from barnabas.server.datapath.network.request_times import RequestRecorder
+from barnabas.server.datapath.replicas.appending import Appending
+from barnabas.server.datapath.replicas.fetch_sessions import FetchSessionCache
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.internode import Connector
 from barnabas.server.metadata.controller.decision import ControllerSettings
 from barnabas.server.metadata.image import MetadataImage
-from barnabas.server.network.memory_budget import budgets
-from barnabas.server.replicas.append import Appending
-from barnabas.server.replicas.fetch_sessions import FetchSessionCache
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.replicas.replication import Replication
@@ -34,7 +35,6 @@ from barnabas.server.requests.cpu_throttle import CpuThrottle
 from barnabas.server.requests.limit_log import LimitLog
 from barnabas.server.requests.limits import RECEIVE_BYTES, SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Mutations, Quotas
-from barnabas.server.requests.request_times import RequestRecorder
 from barnabas.server.requests.response_limiter import ResponseLimiters
 from barnabas.server.scheduling.meter import Metered
 from barnabas.server.scheduling.scheduler import CLIENT
@@ -45,9 +45,9 @@ from barnabas.wire.messages.allocate_producer_ids_request import AllocateProduce
 from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.network.connection import Connection
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.log.directory import LogDirectory
-    from barnabas.server.network.connection import Connection
-    from barnabas.server.requests.request import Request
     from barnabas.server.share.service import ShareService
     from barnabas.server.tiers.service import TieredStorage
 

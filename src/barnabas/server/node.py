@@ -20,6 +20,7 @@ from barnabas.server.controller import restart
 from barnabas.server.controller.config_schema import NodeConfigSchema
 from barnabas.server.controller.lifecycle import Lifecycle
 from barnabas.server.controller.restored_metadata import MetadataGuard
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.handlers.common.dispatch import build_table, unsupported_api_versions
 from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning.cleaner import LogCleaner
@@ -39,7 +40,6 @@ from barnabas.server.network.errors import opening
 from barnabas.server.network.listener import ListenerContext
 from barnabas.server.network.socket_server import RequestControls, SocketServer
 from barnabas.server.replicas.directory_assignments import DirectoryAssignments
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.requests.limits import SWEEP_INTERVAL_MS
 from barnabas.server.requests.quotas import Quotas

@@ -13,10 +13,10 @@ from barnabas.client.errors import ClientError, RecordTooLarge
 from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.sender import Sender
-from barnabas.client.producer.validation import as_headers
 from barnabas.client.timeout import within
 from barnabas.ports import Ports
 from barnabas.records.batch import HEADER_SIZE
+from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.kernels.sending import OWN_TIME, record_size
 from barnabas.streams.config import Settings

@@ -15,7 +15,7 @@ from typing import Any, Protocol, TypeVar, cast
 from barnabas.wire.errors import ProtocolError, UnsupportedVersion
 from barnabas.wire.layout import memo
 from barnabas.wire.limits import MAX_ELEMENTS
-from barnabas.wire.message import Message
+from barnabas.wire.message import Encoded, Message
 from barnabas.wire.primitives import Buffer
 from barnabas.wire.reading import compile_reader
 from barnabas.wire.writing import compile_gatherer, compile_sliced_writer, compile_writer
@@ -41,6 +41,8 @@ def _check(cls: type[Message], version: int) -> None:
 @memo
 def _reader(cls: type[Message], version: int) -> Callable[..., tuple[Any, int]]:
     _check(cls, version)
+    if issubclass(cls, Encoded):
+        return lambda data, pos, _: (cls(memoryview(data)[pos:]), len(data))
     return compile_reader(cls, version)
 
 
@@ -59,6 +61,8 @@ def _sliced_writer(cls: type[Message], version: int) -> Callable[..., Any]:
 @memo
 def _writer(cls: type[Message], version: int) -> Callable[[Any, bytearray], None]:
     _check(cls, version)
+    if issubclass(cls, Encoded):
+        return lambda message, out: out.extend(message.body)
     return compile_writer(cls, version)
 
 

@@ -76,3 +76,13 @@ class Message:
         if self.unknown_tags:
             parts.append(f"unknown_tags={self.unknown_tags!r}")
         return f"{type(self).__name__}({', '.join(parts)})"
+
+
+class Encoded(Message):
+    """A message whose `body` the codec copies as it is, because its sender or receiver has its own."""
+
+    __slots__ = ("body",)
+
+    def __init__(self, body: bytes | memoryview) -> None:
+        super().__init__()
+        self.body = body

@@ -8,7 +8,8 @@ from typing import Any
 from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.batches import Batch, BatchState
 from barnabas.client.producer.compression import PACKED_BYTES, BackgroundCompression
-from barnabas.records.compression import Codec, decompress
+from barnabas.records.compression import Codec
+from barnabas.records.kernels.inflating import decompress
 from tests.client.producer.rig import Rig
 
 Job = tuple[Callable[[], bytes], Callable[[Any, Any], None]]

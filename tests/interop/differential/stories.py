@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from barnabas.server.log.tail import AGE_MS
+from barnabas.server.datapath.log.tail import AGE_MS
 from tests.interop.differential.duel import MARKER, Duel
 from tests.interop.differential.sent import Case, producer, session, topic_id
 from tests.interop.differential.valid import DAY_0, TOPICS, batch, create, fetch_tree, produce

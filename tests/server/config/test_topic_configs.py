@@ -6,7 +6,8 @@ import pytest
 
 from barnabas.records.batch import read_header
 from barnabas.records.builder import build_batch
-from barnabas.records.compression import Codec, compress, decompress
+from barnabas.records.compression import Codec, compress
+from barnabas.records.kernels.inflating import decompress
 from barnabas.wire.errors import ErrorCode
 from tests.server.calm import Session
 from tests.server.config.levels import seen_at_every_level

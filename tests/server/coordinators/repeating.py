@@ -5,7 +5,7 @@ from __future__ import annotations
 from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.group_coordinator import GroupCoordinator
 from barnabas.server.coordinators.groups.records.offset_commit_value import OffsetCommitValue
-from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire import codec
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message

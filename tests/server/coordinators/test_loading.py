@@ -15,9 +15,9 @@ from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.coordinators.core.effects import Effects, Now
 from barnabas.server.coordinators.groups.record_types import GROUP_RECORDS
 from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, DamagedAt, LoadPorts, load_shard
-from barnabas.server.log.tail import AGE_MS
+from barnabas.server.datapath.log.tail import AGE_MS
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.replicas.append import append_own
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.scheduling.scheduler import BACKGROUND, MAX_CHECKS, SLICE_NS, Job, Scheduler
 from tests.server.coordinators.harness import Desk, Numbers, Paper, at_desk
 

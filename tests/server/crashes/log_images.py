@@ -9,9 +9,9 @@ from typing import Any
 from barnabas.records.batch import assign, iter_batches, read_header
 from barnabas.records.builder import build_batch
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.cleaning.cleaner import CleanerSettings, LogCleaner
-from barnabas.server.log.log import Log
 from barnabas.server.log.retention import raise_log_start
 from barnabas.testing.sim import CrashLimits, History, SimDisk
 from tests.server.log.rebuild_oracle import check_partition, dump

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from barnabas.server.log.tail import AGE_MS
+from barnabas.server.datapath.log.tail import AGE_MS
 from tests.server.calm import Session, calm
 from tests.server.handlers.fetching import fill, full, wanted
 

@@ -10,7 +10,7 @@ import pytest
 from barnabas.client.errors import ClientError
 from barnabas.records.batch import read_header
 from barnabas.records.control import EndMarker, build_marker
-from barnabas.server.log.tail import AGE_MS
+from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.requests.limits import FETCH_CROWDED_BYTES, UNSENT_BYTES
 from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire.errors import ErrorCode

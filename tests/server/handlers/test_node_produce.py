@@ -11,8 +11,8 @@ import pytest
 from barnabas.client.errors import ClientError
 from barnabas.records.batch import read_header
 from barnabas.records.compression import Codec
-from barnabas.server.handlers.common.delayed_produce import REFUSED_KIB_NS
-from barnabas.server.replicas.append import INFLATED_LITTLE_BYTES
+from barnabas.server.handlers.common.produce_response import REFUSED_KIB_NS
+from barnabas.server.replicas.batch_checks import INFLATED_LITTLE_BYTES
 from barnabas.server.requests.cpu_throttle import BURST_NS, SHARE
 from barnabas.server.requests.limits import BULK_BYTES
 from barnabas.wire.errors import ErrorCode
@@ -344,7 +344,7 @@ def test_compression_type_decides_how_batches_are_stored(stored: str) -> None:
 
 async def refuse_for_lack_of_replicas(s, batch, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(type(s.hosted("t").replica), "below_min_isr", lambda *_: True)
+        patch.setattr(s.hosted("t").replica, "isr", ())
         assert (await s.produce("t", batch)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
 
 

@@ -11,7 +11,8 @@ import pytest
 from barnabas.records.batch import HEADER, HEADER_SIZE, LOG_OVERHEAD, read_header, write_crc
 from barnabas.records.builder import recode_batch
 from barnabas.records.compression import Codec
-from barnabas.records.frames import LZ4_END, lz4_start
+from barnabas.records.kernels.frames import LZ4_END, lz4_start
+from barnabas.server.replicas.batch_checks import INFLATED_LITTLE_BYTES
 from barnabas.wire.errors import ErrorCode
 from tests.records.malformed_records import malformed_batches
 from tests.server.calm import Session, calm
@@ -72,8 +73,8 @@ def test_a_batch_too_large_to_check_is_refused_only_where_a_check_is_required(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr("barnabas.server.replicas.append.WALK_RECORDS", 2)
-    values = [b"1", b"2", b"3"] if many else [bytes(12 << 20)]
+    monkeypatch.setattr("barnabas.server.replicas.batch_checks.WALK_RECORDS", 2)
+    values = [bytes(INFLATED_LITTLE_BYTES)] * 3 if many else [bytes(12 << 20)]
 
     async def scenario(s: Session) -> None:
         await s.create("t", **configs)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from barnabas.server.log.tail import AGE_MS
+from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.testing.sim.file import SimFile
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchTopic
 from tests.server.calm import Session, calm, records

@@ -13,7 +13,7 @@ import pytest
 from barnabas.records.batch import write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec, compress
-from barnabas.server.replicas.append import INFLATED_BYTES
+from barnabas.server.replicas.batch_checks import INFLATED_BYTES
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from barnabas.wire.messages.produce_request import (

@@ -1,6 +1,6 @@
 """Which work on a log must stand back for which."""
 
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
 
 UNDER_WAY = [Work.TRUNCATE, Work.MOVE, Work.SWITCH, Work.REPAIR, Work.CLEAN]
 #: An x where the work of the row must stand back; the columns are `UNDER_WAY`.

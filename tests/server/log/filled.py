@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.log.log import Log
+from barnabas.server.datapath.log.log import Log
 from barnabas.testing.sim import SimDisk
 from tests.server.log.world import World, append, batch
 

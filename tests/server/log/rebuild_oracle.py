@@ -10,7 +10,7 @@ import struct
 from barnabas.ports import Disk
 from barnabas.records.batch import BatchHeader, crc_valid, iter_batches
 from barnabas.records.record import read_records
-from barnabas.server.log.state.producer_entry import decode_snapshot
+from barnabas.server.datapath.state.producer_entry import decode_snapshot
 
 
 def read_bytes(disk: Disk, path: str) -> bytes:

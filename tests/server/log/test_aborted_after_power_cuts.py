@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.log.log import Log
+from barnabas.server.datapath.log.log import Log
 from barnabas.testing.sim import SimDisk, SimulatedCrash
 from tests.server.log.rebuild_oracle import check_partition
 from tests.server.log.world import DIRECTORY, World, append, transaction

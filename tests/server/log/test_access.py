@@ -3,7 +3,7 @@
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.log.access import BARRED_BY, Access, Work
+from barnabas.server.datapath.log.access import BARRED_BY, Access, Work
 from barnabas.server.log.cleaning.cleaner import CleanerSettings, LogCleaner
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.moving import FileCopy, LogMove

@@ -10,11 +10,11 @@ from typing import TypeVar
 
 import pytest
 
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import decode_offsets
 from barnabas.server.log.cleaning.cleaner import CleanerSettings
 from barnabas.server.log.errors import OffsetOutOfRange
-from barnabas.server.log.log import Log
 from barnabas.server.log.read import ColdRead, read
 from barnabas.server.log.retention import delete_old_segments, raise_log_start
 from barnabas.server.log.timestamps import by_timestamp, run_search

@@ -11,14 +11,14 @@ import pytest
 from barnabas.cli import main
 from barnabas.cli.common.exits import Exit
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.writer import SHARED_MS
 from barnabas.server.log import names
 from barnabas.server.log.creation import make_partitions
 from barnabas.server.log.directory import BadDirectory, LogDirectory
 from barnabas.server.log.journal import encode_frame, first_frame, lacks_synced, read_frames
 from barnabas.server.log.journal_restore import refusal
-from barnabas.server.log.log import Log
 from barnabas.server.log.retention import raise_log_start
-from barnabas.server.log.writer import SHARED_MS
 from barnabas.testing.sim import DiskFault, SimDisk
 from tests.server.log.rebuild_oracle import read_bytes
 from tests.server.log.world import DIRECTORY, TOPIC_ID, World, append, batch, read_all

@@ -10,10 +10,10 @@ import pytest
 
 from barnabas.records.batch import HEADER_SIZE, read_header, write_crc
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log.errors import LogDamaged, OffsetOutOfRange
-from barnabas.server.log.log import Log
 from barnabas.server.log.read import SPAN_BYTES, ColdRead, ReadResult, bytes_between, read
-from barnabas.server.log.tail import AGE_MS
 from barnabas.server.log.timestamps import TimestampOffset, by_max_timestamp, by_timestamp
 from barnabas.testing.sim import SimDisk
 from barnabas.wire.errors import ErrorCode, KafkaError

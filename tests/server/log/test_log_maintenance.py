@@ -9,8 +9,8 @@ from functools import partial
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import maintenance
-from barnabas.server.log.log import Log
 from barnabas.server.log.log_starts import encode_log_starts
 from barnabas.server.log.retention import raise_log_start
 from barnabas.testing.sim import CrashLimits, DiskFault, SimDisk, enumerate_crashes

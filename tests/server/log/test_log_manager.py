@@ -7,9 +7,9 @@ import errno
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.log import Log
 from barnabas.testing.sim import SimDisk, enumerate_crashes
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.server.log.filled import PATH, SIZE, ignore, world

@@ -15,8 +15,8 @@ import pytest
 from barnabas.records.batch import BatchHeader, iter_batches, read_header
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.log import Log
 from barnabas.testing.sim import SimDisk, SimulatedCrash
 from tests.server.log.rebuild_oracle import check_partition, dump
 from tests.server.log.world import DIRECTORY, World, batch, fetch, read_all

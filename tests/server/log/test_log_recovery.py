@@ -12,7 +12,7 @@ import pytest
 from barnabas.records.batch import read_header
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.log.log import Log
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.log_starts import encode_log_starts
 from barnabas.testing.sim import SimDisk, SimulatedCrash
 from tests.server.log.rebuild_oracle import check_partition, dump, read_bytes

@@ -8,9 +8,9 @@ from typing import cast
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.writer import COOL_DOWN_MS, INLINE_BYTES, WAITING_BYTES
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.log import Log
-from barnabas.server.log.writer import COOL_DOWN_MS, INLINE_BYTES, WAITING_BYTES
 from barnabas.testing.sim import DiskFault, SimDisk
 from barnabas.testing.sim.file import SimFile
 from tests.server.log.rebuild_oracle import read_bytes

@@ -7,10 +7,10 @@ import pytest
 
 from barnabas.records.batch import read_header
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.log import names
+from barnabas.server.datapath.log.tail import AGE_MS
+from barnabas.server.log import names, syncer
 from barnabas.server.log.directory import BadDirectory, LogDirectory
 from barnabas.server.log.read import bytes_between
-from barnabas.server.log.tail import AGE_MS
 from barnabas.server.log.timestamps import by_timestamp
 from barnabas.testing.sim import DiskFault, SimDisk
 from tests.server.log.world import NOW, World, append, batch, fetch, read_all
@@ -38,9 +38,14 @@ class Run:
         self.writer = self.world.manager.writer
         self.writer.journal_capacity = self.draw.choice([1500, 4000, 50_000])
         self.writer.cache.limit = self.draw.choice([3000, 12_000, 1 << 20])
-        self.logs = [self.world.open("t", at) for at in range(LOGS)]
+        self.logs = [self.open(at) for at in range(LOGS)]
         for log in self.logs:
             log.update_config(self.config())
+
+    def open(self, at):
+        log = self.world.open("t", at)
+        log.bulk_bytes = BULK
+        return log
 
     def below(self, at, offset):
         return [each for each in self.sent[at] if read_header(each).last_offset < offset]
@@ -89,7 +94,7 @@ class Run:
     def replace(self, at):
         """The replica leaves this node and comes back."""
         self.until(lambda done: self.world.manager.delete("t", at, done))
-        self.logs[at], self.sent[at] = self.world.open("t", at), []
+        self.logs[at], self.sent[at] = self.open(at), []
 
     def read(self, at):
         log = self.logs[at]
@@ -177,8 +182,7 @@ ACTIONS = {
 
 
 @pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.soak)])
-def test_generated_histories(count, seed, monkeypatch):
-    monkeypatch.setattr("barnabas.server.log.log.BULK_BYTES", BULK)
+def test_generated_histories(count, seed):
     for number in range(seed * count, (seed + 1) * count):
         print("history", number)
         run = Run(number)
@@ -234,3 +238,27 @@ def test_a_reader_in_a_gap_at_the_end_of_the_files_goes_on_in_memory(cold_rate):
     assert logs[0].stored_offset == 5
     world.disk.faults.cold_rate = cold_rate
     assert fetch(logs[0], 2).data == batch(5, [b"new"])
+
+
+@pytest.mark.parametrize(("logs_in_a_round", "gentle"), [(2, True), (40, False)])
+def test_segments_are_synced_a_few_at_a_time_until_the_journal_needs_the_room(
+    logs_in_a_round, gentle, monkeypatch
+):
+    world = World(SimDisk(), max_open_files=512)
+    world.manager.writer.journal_capacity = 400_000
+    logs = [world.open("t", at) for at in range(40)]
+    sizes, sync_round = [], syncer.sync_round
+
+    def counted(disk, plans, files):
+        sizes.append(len(plans))
+        return sync_round(disk, plans, files)
+
+    monkeypatch.setattr(syncer, "sync_round", counted)
+    for number in range(0, 400, logs_in_a_round):
+        for at in range(number, number + logs_in_a_round):
+            append(logs[at % 40], [bytes(3_000)])
+        while logs[at % 40].durable_offset < logs[at % 40].end_offset:
+            assert world.step()
+    world.settle()
+    assert sum(sizes) >= 40
+    assert (max(sizes) <= syncer.GENTLE_BYTES // syncer.FILE_COST_BYTES) == gentle

@@ -14,8 +14,8 @@ from barnabas.records.batch import assign, iter_batches, read_header
 from barnabas.records.builder import build_batch
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.directory import LogDirectory
-from barnabas.server.log.log import Log
 from barnabas.server.log.maintenance import LogMaintenance
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.read import ColdRead, ReadResult, read

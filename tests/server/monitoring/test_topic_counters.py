@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from barnabas.server.replicas.topic_counters import FIELDS, TopicCounters, TopicTable
+from barnabas.server.datapath.replicas.topic_counters import FIELDS, TopicCounters, TopicTable
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest
 from barnabas.wire.messages.delete_topics_response import DeleteTopicsResponse

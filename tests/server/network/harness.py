@@ -9,16 +9,16 @@ from barnabas.host.system.memory import resize
 from barnabas.ports import Buffer, Span
 from barnabas.server.authorization.principal import ANONYMOUS
 from barnabas.server.config.broker import BrokerConfig, default_properties
-from barnabas.server.network.connection import Connection
+from barnabas.server.datapath.network.connection import Connection
+from barnabas.server.datapath.network.memory_budget import budgets
+from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request_times import RequestRecorder
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.network.listener import ListenerContext
-from barnabas.server.network.memory_budget import budgets
 from barnabas.server.requests.limits import (
     RECEIVE_BYTES,
 )
 from barnabas.server.requests.quotas import Quotas
-from barnabas.server.requests.request import Entry, Payload, Request
-from barnabas.server.requests.request_times import RequestRecorder
 from barnabas.server.scheduling.scheduler import CLIENT, Scheduler
 
 PRODUCE, FETCH, METADATA, COMMIT, JOIN, HEARTBEAT = 0, 1, 3, 8, 11, 12

@@ -8,13 +8,13 @@ from collections.abc import Callable
 import pytest
 
 from barnabas.server.config.broker import BrokerConfig, default_properties
+from barnabas.server.datapath.network.request import Entry, Payload, Request
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.requests.limits import (
     BACKLOG_BYTES,
     FRAME_FIRST_BYTES,
     PENDING_REQUESTS,
 )
-from barnabas.server.requests.request import Entry, Payload, Request
 from tests.server.network.harness import (
     COMMIT,
     FETCH,

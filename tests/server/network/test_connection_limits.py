@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.client.errors import CannotConnect
 from barnabas.server.config.broker import BrokerConfig, default_properties
-from barnabas.server.network.connection import Connection
+from barnabas.server.datapath.network.connection import Connection
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.quotas.keys import QuotaEntity
 from barnabas.wire.messages.incremental_alter_configs_request import (

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from barnabas.server.network.connection import Connection
+from barnabas.server.datapath.network.connection import Connection
 from barnabas.server.requests.limits import MEMBER_GONE_MS
 from barnabas.server.scheduling.time_slicing import LARGE_BYTES
 from barnabas.wire.headers import request_frame

@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from barnabas.host.system.memory import resize
+from barnabas.server.datapath.network.memory_budget import MemoryBudget
 from barnabas.server.log.read import SPAN_BYTES
-from barnabas.server.network.memory_budget import MemoryBudget
 from barnabas.server.requests.limits import (
     FETCH_FIRST_BYTES,
     FETCH_GROWTH,

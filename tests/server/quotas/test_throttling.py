@@ -8,12 +8,12 @@ from collections.abc import Generator
 
 import pytest
 
+from barnabas.server.datapath.network.request import Payload, Request
 from barnabas.server.metadata.delta import MetadataDelta
 from barnabas.server.metadata.image import MetadataImage, Provenance
 from barnabas.server.metadata.record_types import ClientQuotaRecord
 from barnabas.server.metadata.records.client_quota_record import EntityData
 from barnabas.server.requests.limits import MUTED_BYTES, RECEIVE_BYTES
-from barnabas.server.requests.request import Payload, Request
 from barnabas.server.scheduling.meter import Meter, Metered
 from tests.server.network.harness import METADATA, PRODUCE, Server, frame
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.replicas.fetch_response import FetchResult, Node, encode
-from barnabas.server.replicas.fetch_sessions import FetchPartition
+from barnabas.server.datapath.replicas.fetch_response import FetchResult, Node, encode
+from barnabas.server.datapath.replicas.fetch_sessions import FetchPartition, FetchSession
 from barnabas.wire import codec
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.headers import parse_response_header
@@ -16,7 +16,9 @@ OTHER_ID = bytes(range(1, 17))
 
 
 def partition(name: str, topic_id: bytes, index: int) -> FetchPartition:
-    return FetchPartition(name, topic_id, index)
+    found = FetchSession(0, True, 0).add(topic_id, index)
+    found.topic = name
+    return found
 
 
 def decoded(version: int, payload: list[bytes]) -> FetchResponse:
@@ -72,6 +74,6 @@ def test_diverging_epoch_and_leader_hints(version: int) -> None:
 
 
 def test_an_error_has_no_topics() -> None:
-    response = decoded(11, encode(11, 77, 0, ErrorCode.FETCH_SESSION_ID_NOT_FOUND, ()))  # type: ignore[arg-type]
+    response = decoded(11, encode(11, 77, 0, ErrorCode.FETCH_SESSION_ID_NOT_FOUND, []))  # type: ignore[arg-type]
     assert response.error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert response.responses == []

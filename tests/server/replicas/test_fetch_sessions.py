@@ -6,19 +6,16 @@ from random import Random
 
 import pytest
 
-from barnabas.server.replicas.fetch_sessions import (
+from barnabas.server.datapath.replicas.fetch_sessions import (
     MAX_EPOCH,
     MIN_EVICTION_MS,
     NO_SESSION,
-    FetchPartition,
     FetchSession,
     FetchSessionCache,
-    PartitionKey,
     next_epoch,
 )
 from barnabas.server.requests.limits import SESSION_PARTITIONS
 from barnabas.wire.errors import ErrorCode
-from barnabas.wire.uuids import ZERO
 
 
 def cache(slots: int = 3) -> FetchSessionCache:
@@ -27,8 +24,7 @@ def cache(slots: int = 3) -> FetchSessionCache:
 
 def fill(session: FetchSession, count: int) -> None:
     for index in range(count):
-        session.partitions["t", index] = FetchPartition("t", ZERO, index)
-        session.dirty["t", index] = None
+        session.dirty[session.add("t", index)] = None
 
 
 def test_epochs_wrap_to_one() -> None:
@@ -66,11 +62,11 @@ def test_what_does_not_fit_is_an_error(
 def test_a_partition_that_gave_records_goes_to_the_end() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 3)
-    assert [i for _, i in session.dirty] == [0, 1, 2]
-    session.served(("t", 0), has_data=True, unread=True)
-    session.served(("t", 1), has_data=False, unread=False)
-    session.served(("t", 2), has_data=False, unread=True)  # there was no room for it
-    assert [i for _, i in session.dirty] == [2, 0]
+    assert [each.index for each in session.dirty] == [0, 1, 2]
+    session.served(session.add("t", 0), has_data=True, unread=True)
+    session.served(session.add("t", 1), has_data=False, unread=False)
+    session.served(session.add("t", 2), has_data=False, unread=True)  # there was no room for it
+    assert [each.index for each in session.dirty] == [2, 0]
 
 
 def test_only_changed_partitions_are_read_and_the_waiter_is_woken() -> None:
@@ -80,7 +76,7 @@ def test_only_changed_partitions_are_read_and_the_waiter_is_woken() -> None:
         session.served(key, has_data=False, unread=False)
     woken: list[None] = []
     session.waiter = lambda: woken.append(None)
-    news: PartitionKey = ("t", 7)
+    news = session.add("t", 7)
     session.notify(news)
     assert list(session.dirty) == [news]
     assert len(woken) == 1
@@ -89,21 +85,22 @@ def test_only_changed_partitions_are_read_and_the_waiter_is_woken() -> None:
 def test_what_changes_during_a_look_is_looked_at_again() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 1)
-    session.notify(("t", 0))
-    session.served(("t", 0), has_data=False, unread=False)
-    assert list(session.dirty) == [("t", 0)]
-    session.news.clear()  # the next look begins
-    session.served(("t", 0), has_data=False, unread=False)
+    session.notify(session.add("t", 0))
+    session.served(session.add("t", 0), has_data=False, unread=False)
+    assert list(session.dirty) == [session.add("t", 0)]
+    session.looks += 1  # the next look begins
+    session.served(session.add("t", 0), has_data=False, unread=False)
     assert not session.dirty
 
 
 def test_a_forgotten_partition_does_not_come_back() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 2)
+    first = session.add("t", 0)
     session.forget(("t", 0))
     session.forget(("t", 9))
-    session.served(("t", 0), has_data=True, unread=True)
-    assert list(session.dirty) == [("t", 1)]
+    session.served(first, has_data=True, unread=True)
+    assert list(session.dirty) == [session.add("t", 1)]
 
 
 def test_no_slots_no_session() -> None:

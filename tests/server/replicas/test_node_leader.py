@@ -148,7 +148,7 @@ def test_idle_partitions_are_not_looked_at():
         session = (await other.ask(dict.fromkeys(range(50), 0), session_epoch=0)).session_id
         await s.produce("t", s.batch(b"a"), index=7, acks=1)
         (cached,) = s.broker.sessions
-        assert [index for _, index in cached.dirty] == [7]
+        assert [each.index for each in cached.dirty] == [7]
         answer = await other.ask({}, session_id=session, session_epoch=1)
         assert [each.partition_index for each in answer.responses[0].partitions] == [7]
 

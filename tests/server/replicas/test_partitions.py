@@ -8,12 +8,12 @@ from collections.abc import Callable
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.replicas.partition import FEW_READERS, HostedPartition
+from barnabas.server.datapath.replicas.topic_counters import TopicCounters
+from barnabas.server.datapath.state.replica import Replica
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.log import Log
-from barnabas.server.replicas.partition import FEW_READERS, HostedPartition
 from barnabas.server.replicas.partition_table import Partitions
-from barnabas.server.replicas.state.replica import Replica
-from barnabas.server.replicas.topic_counters import TopicCounters
 from barnabas.testing.sim import SimDisk
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.server.log.world import TOPIC_ID, World, append

@@ -6,9 +6,14 @@ import logging
 
 import pytest
 
+from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request_times import (
+    PATIENT,
+    SLOW_LINES,
+    SLOW_SWEEPS,
+    RequestRecorder,
+)
 from barnabas.server.network.listener import ListenerContext
-from barnabas.server.requests.request import Entry, Payload, Request
-from barnabas.server.requests.request_times import PATIENT, SLOW_LINES, SLOW_SWEEPS, RequestRecorder
 from tests.server.network.harness import METADATA, PRODUCE, Server, frame
 
 MS = 1_000_000

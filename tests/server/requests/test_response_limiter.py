@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from barnabas.server.datapath.network.request import Request
 from barnabas.server.handlers.describe_configs import FEW
 from barnabas.server.requests.limits import RECOUNT_MS, UNSENT_BYTES, UNSENT_NOTED_BYTES
-from barnabas.server.requests.request import Request
 from barnabas.server.requests.response_limiter import (
     KEPT_MS,
     Body,

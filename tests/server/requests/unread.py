@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from barnabas.server.datapath.network.request import Request
 from barnabas.server.requests.limits import UNSENT_BYTES
-from barnabas.server.requests.request import Request
 from barnabas.server.requests.response_limiter import (
     LIMITER_OF,
 )

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from barnabas.server.datapath.network.request import Request
 from barnabas.server.handlers import DECODED
 from barnabas.server.handlers.add_partitions_to_txn import AT_ONCE
 from barnabas.server.requests.cpu_throttle import (
@@ -17,7 +18,6 @@ from barnabas.server.requests.cpu_throttle import (
     SHARE,
 )
 from barnabas.server.requests.limits import ELEMENTS_OF
-from barnabas.server.requests.request import Request
 from barnabas.server.scheduling.scheduler import MAX_CHECKS
 from barnabas.server.scheduling.time_slicing import (
     CALM_MS,

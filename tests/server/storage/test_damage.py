@@ -10,12 +10,12 @@ from random import Random
 import pytest
 
 from barnabas.records.builder import build_batch
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checkpoints import encode_partition_metadata, replace_file
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.read import FRESH_MS, read
-from barnabas.server.log.tail import AGE_MS
 from barnabas.wire.errors import ErrorCode
 from tests.server.calm import records
 from tests.server.log.conflicts import UNDER_WAY, is_barred

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
 from barnabas.testing.sim import DiskFault
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.alter_replica_log_dirs_request import (

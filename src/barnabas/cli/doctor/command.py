@@ -28,9 +28,9 @@ from barnabas.cli.doctor.findings import Finding, Level, error
 from barnabas.cli.doctor.security import judge_security
 from barnabas.cli.node.node_config import DEFAULT_DATA, StartOptions, node_properties
 from barnabas.host.system import preflight
-from barnabas.records.kernels import COMPILED, FORM
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.config.values import ConfigError
+from barnabas.server.datapath import COMPILED, FORM
 
 _COLOURS = {Level.OK: "green", Level.NOTE: "blue", Level.WARNING: "yellow", Level.ERROR: "red"}
 _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERRORS}

@@ -27,7 +27,7 @@ from barnabas.cli.node.node_config import (
 from barnabas.cli.node.node_file import node_file
 from barnabas.cli.node.registry_child import registry_options, with_registry
 from barnabas.cli.node.secure import ADMIN_FILE, is_secured, secured, write_admin_file
-from barnabas.records.kernels import COMPILED, FORM
+from barnabas.server.datapath import COMPILED, FORM
 from barnabas.wire.addresses import format_address
 
 if TYPE_CHECKING:

@@ -17,17 +17,11 @@ from barnabas.client.producer.encoding import Encoding, Raw
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
 from barnabas.client.producer.transactions import Transactions
-from barnabas.client.producer.validation import (
-    GivenHeaders,
-    as_bytes,
-    as_headers,
-    as_partition,
-    as_time,
-    check_topic,
-)
+from barnabas.client.producer.validation import GivenHeaders, as_partition, as_time, check_topic
 from barnabas.host import HostPorts, compressing_threads, open_ports
 from barnabas.host.background import process_id, thread_id
 from barnabas.host.fork_marker import fork_marker
+from barnabas.records.kernels.arguments import as_bytes, as_headers
 from barnabas.records.record import Headers
 
 _running_loop = asyncio._get_running_loop

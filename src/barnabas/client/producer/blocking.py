@@ -23,17 +23,11 @@ from barnabas.client.producer.blocking_engine import (
 from barnabas.client.producer.deliveries import NO_BATCH
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
-from barnabas.client.producer.validation import (
-    GivenHeaders,
-    as_bytes,
-    as_headers,
-    as_partition,
-    as_time,
-    check_topic,
-)
+from barnabas.client.producer.validation import GivenHeaders, as_partition, as_time, check_topic
 from barnabas.client.shared_docs import docs_from
 from barnabas.host.background import Latch, RLock, process_id
 from barnabas.host.system.lifecycle import ExitHook, in_exit_handler
+from barnabas.records.kernels.arguments import as_bytes, as_headers
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 

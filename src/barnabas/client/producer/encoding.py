@@ -13,8 +13,9 @@ from barnabas.client.errors import BufferFull, ClientError
 from barnabas.client.producer.batches import Batch
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.sender import Sender
-from barnabas.client.producer.validation import GivenHeaders, as_bytes, as_list, checked_headers
+from barnabas.client.producer.validation import GivenHeaders, as_list, checked_headers
 from barnabas.ports import Ports
+from barnabas.records.kernels.arguments import as_bytes
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Context, Part, SerializationError
 from barnabas.serialization.conversion import Conversion

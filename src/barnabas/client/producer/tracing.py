@@ -9,8 +9,9 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any
 
 from barnabas.client.producer.deliveries import Delivery, RecordMetadata
-from barnabas.client.producer.validation import GivenHeaders, as_headers, checked_headers
+from barnabas.client.producer.validation import GivenHeaders, checked_headers
 from barnabas.client.tracing import attributes, carried, created_in, error_type, tracer
+from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.record import Headers
 
 if TYPE_CHECKING:

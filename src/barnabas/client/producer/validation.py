@@ -1,4 +1,4 @@
-"""Checks and normalises the arguments of `send`: topic, partition, timestamp, bytes and headers."""
+"""Checks and normalises the arguments of `send`: topic, partition, timestamp and columns."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from itertools import compress, count, repeat
 from operator import is_
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from barnabas.records.kernels.arguments import as_headers, header_pairs
 from barnabas.records.record import Headers
 
 GivenHeaders: TypeAlias = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
@@ -59,42 +60,6 @@ def as_list(name: str, column: Iterable[Any], items: str = "bytes") -> list[Any]
     return list(column)
 
 
-def as_bytes(name: str, value: object) -> bytes | None:
-    """Return bytes, copying a mutable buffer. Raises `TypeError`."""
-    if value is None or isinstance(value, bytes):
-        return value
-    if isinstance(value, bytearray | memoryview):
-        return bytes(value)
-    raise TypeError(f"{name}: expected bytes or None, not {type(value).__name__}")
-
-
-def as_headers(headers: Iterable[Any]) -> Headers:
-    """Headers as they are kept: the same object if it can't change, so that `send` recognises it.
-
-    Raises `TypeError`, `ValueError` for a name that has no UTF-8.
-    """
-    found: list[tuple[str, bytes | None]] = []
-    immutable = type(headers) is tuple
-    for pair in _pairs(headers):
-        try:
-            name, content = pair
-        except (TypeError, ValueError):
-            raise TypeError(f"headers: {pair!r} is not a pair of a name and bytes") from None
-        if not isinstance(name, str):
-            raise TypeError(f"header: a name is a str, not {type(name).__name__}")
-        name.encode()
-        kept = as_bytes("header", content)
-        immutable = immutable and kept is content and type(pair) is tuple
-        found.append((name, kept))
-    return tuple(headers if immutable else found)
-
-
-def _pairs(headers: Any) -> Iterable[Any]:
-    if isinstance(headers, (tuple, list)):  # to ask for a `Mapping` takes longer
-        return headers
-    return headers.items() if isinstance(headers, Mapping) else headers
-
-
 class HeaderColumn(NamedTuple):
     """The headers of a column of records, stored sparsely. `places` lists the records that have
     any, in order, and `which` gives each one's index into `different`."""
@@ -119,7 +84,7 @@ def header_column(headers: Sequence[Any]) -> HeaderColumn:
     some = list(filter(None, rows))
     numbered = _numbered(some)
     if numbered is None:  # a dict or a list
-        some = [tuple(_pairs(each)) for each in some]
+        some = [tuple(header_pairs(each)) for each in some]
         numbered = _numbered(some) or (list(range(len(some))), some)
     which, different = numbered
     return HeaderColumn(len(rows), places, which, [as_headers(each) for each in different])

@@ -52,13 +52,18 @@ def _long_varint(data: bytes, pos: i64, bits: i64) -> tuple[i64, i64]:
 class Cursor:
     """Steps through `count` records without copying. Its fields describe the current record.
 
+    The records fill the data from `start` up to `stop`, or to its end.
+
     Invariant: `end`, and each range that a finished call has set, lies within the data.
     """
 
-    def __init__(self, data: bytes, count: int, start: int = 0) -> None:
-        if not 0 <= start <= len(data) or not 0 <= count <= (len(data) - start) // MIN_RECORD_SIZE:
-            raise CorruptRecord(f"{count} records in {len(data) - start} bytes")
+    def __init__(self, data: bytes, count: int, start: int = 0, stop: int = -1) -> None:
+        if not 0 <= stop <= len(data):
+            stop = len(data)
+        if not 0 <= start <= stop or not 0 <= count <= (stop - start) // MIN_RECORD_SIZE:
+            raise CorruptRecord(f"{count} records in {stop - start} bytes")
         self.data = data
+        self.stop: i64 = stop
         self.count: i64 = count
         self.end: i64 = start
         self.timestamp_delta: i64 = 0
@@ -94,7 +99,7 @@ class Cursor:
         self.null_key = size < 0
         if size > 0:
             pos += size
-        if end > len(data):
+        if end > self.stop:
             raise CorruptRecord("records are cut off")
         if pos + 1 >= end:
             raise _wrong_length(end)
@@ -163,21 +168,23 @@ class Cursor:
 
     def finish(self) -> None:
         """Check that the current record is the end of the data."""
-        if self.end != len(self.data):
-            raise CorruptRecord(f"{len(self.data) - self.end} bytes behind the last record")
+        if self.end != self.stop:
+            raise CorruptRecord(f"{self.stop - self.end} bytes behind the last record")
 
 
 def _wrong_length(end: i64) -> Exception:
     return CorruptRecord(f"record does not end where its length says, at {end}")
 
 
-def check_records(data: bytes, count: int, start: int = 0) -> tuple[int, int, bool, bool]:
+def check_records(
+    data: bytes, count: int, start: int = 0, stop: int = -1
+) -> tuple[int, int, bool, bool]:
     """Check the framing of every record, in constant memory.
 
     Returns the lowest and the highest timestamp delta, whether the offset deltas count up from 0, and
     whether every record has a key.
     """
-    cursor = Cursor(data, count, start)
+    cursor = Cursor(data, count, start, stop)
     lowest: i64 = 0
     highest: i64 = 0
     in_order = keyed = True

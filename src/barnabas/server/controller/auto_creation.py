@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from barnabas.server.config.own import AUTO_CREATE_WAIT_MS
 from barnabas.server.controller.internal_topics import ensure_topic
 from barnabas.server.controller.topic_creation import create
+from barnabas.server.datapath.network.request import Origin
 from barnabas.server.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
 from barnabas.server.requests.quotas import Mutations
-from barnabas.server.requests.request import Origin
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from barnabas.ports import Clock
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.metadata.controller.decision import ControllerSettings
-    from barnabas.server.requests.request import Request
 
 log = logging.getLogger("barnabas.server")
 

@@ -26,11 +26,11 @@ from barnabas.wire.errors import KafkaError
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
+    from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.internode import Connector
     from barnabas.server.metadata.controller.decision import ControllerSettings
     from barnabas.server.metadata.controller.sessions import BrokerSessions
     from barnabas.server.metadata.image import BrokerRegistration, MetadataImage
-    from barnabas.server.network.connection import Connection
 
 log = logging.getLogger("barnabas.controller")
 

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.server.authorization.principal import Principal
 from barnabas.server.controller.channel import is_not_controller
+from barnabas.server.datapath.network.request import Origin
 from barnabas.server.metadata_store.raft.types import METADATA_PARTITION, METADATA_TOPIC
-from barnabas.server.requests.request import Origin
 from barnabas.wire import codec
 from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from barnabas.ports import Buffer
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 _VERSION: Final = Struct(">h")
 #: The wait for a controller. It is below a client's default timeout, so the client gets the error.

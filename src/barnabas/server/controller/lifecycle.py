@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.controller.lease import Grant, Instant, Lease
+from barnabas.server.controller.lease import Grant
 from barnabas.server.controller.log_ends import LogEndReports
 from barnabas.server.controller.restart import is_clean_restart
 from barnabas.server.controller.timeouts import (
@@ -18,6 +18,7 @@ from barnabas.server.controller.timeouts import (
     heartbeat_interval_ms,
     own_session_ms,
 )
+from barnabas.server.datapath.state.lease import Instant, Lease
 from barnabas.server.metadata.controller.log_comparison import encode_log_ends
 from barnabas.server.metadata.controller.restored import PutBack
 from barnabas.server.metadata.features import (

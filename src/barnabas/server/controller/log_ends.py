@@ -12,10 +12,10 @@ from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
+    from barnabas.server.datapath.state.replica import Replica
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage, Partition, Topic
-    from barnabas.server.replicas.state.replica import Replica
 
 Key = tuple[bytes, int]
 

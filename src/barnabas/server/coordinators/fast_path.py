@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.coordinators.groups.shard import GroupShard
     from barnabas.server.coordinators.runtime import CoordinatorRuntime
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.metadata.image.topics import Topic
     from barnabas.server.requests.authorization import Authorization
-    from barnabas.server.requests.request import Request
     from barnabas.wire.message import Message
     from barnabas.wire.messages.heartbeat_request import HeartbeatRequest
 

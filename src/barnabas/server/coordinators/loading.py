@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from barnabas.ports import Buffer, Clock, Executor
     from barnabas.server.coordinators.core.effects import Shard
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.scheduling.scheduler import Job
 
 log = logging.getLogger("barnabas.server")

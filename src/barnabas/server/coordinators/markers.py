@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from barnabas.server.context import NodeContext
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 

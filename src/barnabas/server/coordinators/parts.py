@@ -9,8 +9,8 @@ if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.producer_ids import ProducerIdAllocator
     from barnabas.server.coordinators.markers import MarkerWriter
-    from barnabas.server.log.log import Log
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.log.log import Log
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 

@@ -11,7 +11,7 @@ from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.message import Message
 
 

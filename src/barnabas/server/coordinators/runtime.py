@@ -16,8 +16,8 @@ from barnabas.server.coordinators.core.framing import AnyRecord, RecordTypes, en
 from barnabas.server.coordinators.core.placement import partition_for
 from barnabas.server.coordinators.loading import DamagedAt, LoadPorts, client_error, load_shard
 from barnabas.server.coordinators.timers import Timers
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.replicas.append import append_own
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.scheduling.scheduler import BACKGROUND
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
@@ -25,9 +25,9 @@ from barnabas.wire.message import Message
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.coordinators.parts import ShardLogs
+    from barnabas.server.datapath.replicas.fetch_sessions import PartitionKey
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage
-    from barnabas.server.replicas.fetch_sessions import PartitionKey
 
 log = logging.getLogger("barnabas.server")
 

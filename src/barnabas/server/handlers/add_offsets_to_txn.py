@@ -22,7 +22,7 @@ from barnabas.wire.messages.add_partitions_to_txn_request import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 FENCED_FROM: Final = 2
 #: Clients that use transactions of version 2 do not send this request.

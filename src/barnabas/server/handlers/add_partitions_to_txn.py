@@ -31,7 +31,7 @@ from barnabas.wire.messages.add_partitions_to_txn_response import (
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.transactions.transaction import Place
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 FENCED_FROM: Final = 2
 BROKERS_FROM: Final = 4

@@ -15,7 +15,7 @@ from barnabas.wire.messages.allocate_producer_ids_response import AllocateProduc
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(broker: Broker, request: Request, message: AllocateProducerIdsRequest) -> Message:

@@ -17,7 +17,7 @@ from barnabas.wire.messages.alter_client_quotas_response import AlterClientQuota
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

@@ -16,7 +16,7 @@ from barnabas.wire.messages.alter_partition_response import AlterPartitionRespon
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(broker: Broker, request: Request, message: AlterPartitionRequest) -> Message:

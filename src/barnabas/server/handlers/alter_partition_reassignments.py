@@ -26,7 +26,7 @@ from barnabas.wire.messages.alter_partition_reassignments_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

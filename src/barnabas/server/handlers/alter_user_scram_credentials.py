@@ -20,7 +20,7 @@ from barnabas.wire.messages.alter_user_scram_credentials_request import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

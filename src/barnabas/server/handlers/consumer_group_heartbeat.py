@@ -23,7 +23,7 @@ from barnabas.wire.messages.consumer_group_heartbeat_response import ConsumerGro
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(

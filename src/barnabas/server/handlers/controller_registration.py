@@ -15,7 +15,7 @@ from barnabas.wire.messages.controller_registration_response import ControllerRe
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

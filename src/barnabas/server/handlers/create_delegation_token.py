@@ -22,7 +22,7 @@ from barnabas.wire.messages.create_delegation_token_response import CreateDelega
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.message import Message
 
 

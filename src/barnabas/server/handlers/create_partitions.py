@@ -27,7 +27,7 @@ from barnabas.wire.messages.create_partitions_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 QUOTA_ERROR_FROM: Final = 3
 

@@ -21,7 +21,7 @@ from barnabas.wire.messages.create_topics_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 QUOTA_ERROR_FROM: Final = 6
 #: Requests for up to this many topics bypass the response limiter.

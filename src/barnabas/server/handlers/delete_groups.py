@@ -16,7 +16,7 @@ from barnabas.wire.messages.delete_groups_response import DeletableGroupResult, 
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation
 from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.log.retention import raise_log_start
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_records_request import DeleteRecordsRequest
 from barnabas.wire.messages.delete_records_response import (
@@ -25,7 +25,7 @@ from barnabas.wire.messages.delete_records_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 HIGH_WATERMARK: Final = -1
 NO_LOW_WATERMARK: Final = -1

@@ -24,7 +24,7 @@ from barnabas.wire.messages.delete_topics_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 QUOTA_ERROR_FROM: Final = 5
 #: A deletion costs as much as this many records: it closes logs and renames directories.

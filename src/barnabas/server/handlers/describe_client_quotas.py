@@ -25,7 +25,7 @@ from barnabas.wire.messages.describe_client_quotas_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 EXACT: Final = 0
 DEFAULT: Final = 1

@@ -19,7 +19,7 @@ from barnabas.wire.messages.describe_cluster_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 BROKERS: Final = 1
 CONTROLLERS: Final = 2

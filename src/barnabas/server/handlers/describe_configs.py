@@ -45,7 +45,7 @@ from barnabas.wire.messages.describe_configs_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 #: Requests for up to this many resources (40 kB each) bypass the response limiter.
 FEW: Final = 10

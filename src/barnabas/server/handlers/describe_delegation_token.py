@@ -22,7 +22,7 @@ from barnabas.wire.messages.describe_delegation_token_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

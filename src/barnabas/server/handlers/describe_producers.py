@@ -22,8 +22,8 @@ from barnabas.wire.messages.describe_producers_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.log.state.producer_entry import ProducerEntry
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
+    from barnabas.server.datapath.state.producer_entry import ProducerEntry
 
 
 async def handle(

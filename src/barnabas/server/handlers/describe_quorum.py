@@ -23,7 +23,7 @@ from barnabas.wire.messages.describe_quorum_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(

@@ -30,7 +30,7 @@ from barnabas.wire.share_tags import encode_given_up, find_given_up
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.groups.state import GroupsState
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.share.sessions import TopicPartition
 
 LAG_FROM: Final = 1

@@ -30,7 +30,7 @@ from barnabas.wire.messages.elect_leaders_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 Place: TypeAlias = tuple[str, int]
 Results: TypeAlias = dict[Place, PartitionResult]

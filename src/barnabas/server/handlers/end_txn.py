@@ -17,7 +17,7 @@ from barnabas.wire.messages.end_txn_response import EndTxnResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 FENCED_FROM: Final = 2
 BUMPS_FROM: Final = 5

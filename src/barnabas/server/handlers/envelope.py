@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation
 from barnabas.server.controller.forwarding import decode_principal
+from barnabas.server.datapath.network.request import Origin, Request
 from barnabas.server.handlers import DECODED
-from barnabas.server.requests.request import Origin, Request
 from barnabas.server.requests.responses import response_header
 from barnabas.wire import codec
 from barnabas.wire.apis import API
@@ -71,7 +71,7 @@ def _unwrap(request: Request, envelope: EnvelopeRequest) -> Request:
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
     inner = Request(
         request.connection,
-        bytearray(envelope.request_data),
+        bytes(envelope.request_data),
         api.key,
         header.api_version,
         header.correlation_id,

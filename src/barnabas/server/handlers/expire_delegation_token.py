@@ -16,7 +16,7 @@ from barnabas.wire.messages.expire_delegation_token_response import ExpireDelega
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.message import Message
 
 

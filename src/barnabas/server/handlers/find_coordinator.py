@@ -28,7 +28,7 @@ from barnabas.wire.messages.find_coordinator_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker, NodeAddress
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 BATCHED_FROM: Final = 4
 SHARE_FROM: Final = 6

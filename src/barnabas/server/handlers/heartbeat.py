@@ -17,7 +17,7 @@ from barnabas.wire.messages.heartbeat_response import HeartbeatResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(broker: Broker, request: Request, message: HeartbeatRequest) -> HeartbeatResponse | None:

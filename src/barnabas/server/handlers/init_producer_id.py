@@ -19,7 +19,7 @@ from barnabas.wire.messages.init_producer_id_response import InitProducerIdRespo
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 FENCED_FROM: Final = 4
 

@@ -21,7 +21,7 @@ from barnabas.wire.messages.join_group_response import JoinGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 NULL_PROTOCOL_FROM: Final = 7
 #: The most member metadata that is sent to a leader whose connection has ended.

@@ -17,7 +17,7 @@ from barnabas.wire.messages.leave_group_response import LeaveGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 MEMBERS_FROM: Final = 3
 

@@ -16,7 +16,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from barnabas.security.operations import Operation
-from barnabas.server.handlers.common.delayed_fetch import READ_COMMITTED, READ_UNCOMMITTED
+from barnabas.server.datapath.handlers.delayed_fetch import READ_COMMITTED, READ_UNCOMMITTED
+from barnabas.server.datapath.replicas.fetch_sessions import DEBUG_CONSUMER
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.timestamps import (
     TimestampOffset,
@@ -24,8 +26,6 @@ from barnabas.server.log.timestamps import (
     by_timestamp,
     run_search,
 )
-from barnabas.server.replicas.fetch_sessions import DEBUG_CONSUMER
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest
 from barnabas.wire.messages.list_offsets_response import (
@@ -36,7 +36,7 @@ from barnabas.wire.messages.list_offsets_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 LATEST: Final = -1
 EARLIEST: Final = -2

@@ -30,7 +30,7 @@ from barnabas.wire.messages.list_transactions_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 _STATES: Final = frozenset(STATE_NAMES.values())
 

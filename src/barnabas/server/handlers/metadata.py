@@ -44,7 +44,7 @@ from barnabas.wire.messages.metadata_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(

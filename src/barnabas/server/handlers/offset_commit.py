@@ -34,7 +34,7 @@ from barnabas.wire.messages.offset_commit_response import (
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.groups.shard import GroupShard
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 IDS_FROM: Final = 10
 

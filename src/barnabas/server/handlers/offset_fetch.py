@@ -35,7 +35,7 @@ from barnabas.wire.uuids import ZERO
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 GROUP_ERROR_FROM: Final = 2
 GROUPS_FROM: Final = 8

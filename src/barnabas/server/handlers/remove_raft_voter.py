@@ -17,7 +17,7 @@ from barnabas.wire.messages.remove_raft_voter_response import RemoveRaftVoterRes
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

@@ -19,7 +19,7 @@ from barnabas.wire.messages.sasl_authenticate_response import SaslAuthenticateRe
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.security.session import Session
 
 #: The client id of a node's connections to other nodes.

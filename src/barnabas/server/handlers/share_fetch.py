@@ -37,7 +37,7 @@ from barnabas.wire.share_tags import QUEUE_FACTS, SUSPECT, WORKER
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 RECORD_LIMIT: Final = 1
 """The acquire mode in which `max_records` is strict."""

@@ -19,7 +19,7 @@ from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHear
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

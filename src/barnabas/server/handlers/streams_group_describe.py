@@ -25,7 +25,7 @@ from barnabas.wire.messages.streams_group_describe_response import (
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.groups.shard import GroupShard
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 DESCRIPTION_NOT_STORED: Final = 1
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.core.effects import Effects, Now
     from barnabas.server.coordinators.groups.shard import GroupShard
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 RACK_TAGS: Final = "streams.rack.aware.assignment.tags"
 

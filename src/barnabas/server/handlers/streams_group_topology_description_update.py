@@ -20,7 +20,7 @@ from barnabas.wire.messages.streams_group_topology_description_update_response i
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(

@@ -18,7 +18,7 @@ from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 PROTOCOL_FROM: Final = 5
 

@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.shard import GroupShard
     from barnabas.server.coordinators.markers import Place
     from barnabas.server.coordinators.response_handles import FutureHandle
-    from barnabas.server.log.state.producer_entry import Verification
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
+    from barnabas.server.datapath.state.producer_entry import Verification
 
 LOADING_FROM: Final = 2
 ABORTABLE_FROM: Final = 4

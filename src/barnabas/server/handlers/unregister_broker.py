@@ -18,9 +18,9 @@ from barnabas.wire.messages.unregister_broker_response import UnregisterBrokerRe
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.metadata.controller.decision import Decision
     from barnabas.server.metadata.image import MetadataImage
-    from barnabas.server.requests.request import Request
 
 
 async def handle(

@@ -16,7 +16,7 @@ from barnabas.wire.messages.unregister_controller_response import UnregisterCont
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(

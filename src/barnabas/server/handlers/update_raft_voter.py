@@ -16,7 +16,7 @@ from barnabas.wire.messages.update_raft_voter_response import UpdateRaftVoterRes
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def handle(

@@ -17,7 +17,7 @@ from barnabas.wire.messages.vote_response import VoteResponse
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 async def handle(broker: Broker, request: Request, message: VoteRequest) -> Message:

@@ -27,7 +27,7 @@ from barnabas.wire.messages.write_txn_markers_response import (
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.markers import Place
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 Errors: TypeAlias = dict["Place", ErrorCode]
 

@@ -15,7 +15,7 @@ from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.directory import LogDirectory
 
 if TYPE_CHECKING:
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.log.manager import LogManager
 
 Done = Callable[[], None]

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 
 from barnabas.ports import Disk, File
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import encode_partition_metadata, write_temporary
 from barnabas.server.log.files import FilePool
-from barnabas.server.log.log import Log
 from barnabas.server.log.segment import Segment, create_files
 
 

@@ -12,13 +12,13 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.state.epochs import LeaderEpochs
 from barnabas.server.log import names, offset_index
 from barnabas.server.log.checkpoints import read_file
 from barnabas.server.log.index_check import TimeIndexCheck, TxnIndexCheck
 from barnabas.server.log.rebuild import MAX_INDEX_BYTES
 from barnabas.server.log.scan import Blocks, next_valid_batch, valid_batch
 from barnabas.server.log.segment import Segment, read_fingerprint
-from barnabas.server.log.state.epochs import LeaderEpochs
 
 STEP_BYTES: Final = 1 << 20
 STEP_BATCHES: Final = 512

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
+from barnabas.server.datapath.log.volume import Volume
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import (
     TopicPartition,
@@ -18,7 +19,6 @@ from barnabas.server.log.checkpoints import (
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.journal_restore import restore
 from barnabas.server.log.log_starts import decode_log_starts, encode_log_starts
-from barnabas.server.log.volume import Volume
 from barnabas.wire import uuids
 
 logger = logging.getLogger("barnabas.server")

@@ -14,12 +14,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.producer_entry import encode_snapshot
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import write_temporary
-from barnabas.server.log.log import Log
 from barnabas.server.log.producer_log import snapshot_path, stray_snapshots
 from barnabas.server.log.segment import Segment
-from barnabas.server.log.state.producer_entry import encode_snapshot
 
 SNAPSHOT_EVERY_BYTES: Final = 16 << 20
 """A checkpoint takes a producer snapshot when so much was appended since the last one: recovery

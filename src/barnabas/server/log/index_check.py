@@ -10,13 +10,13 @@ from collections import deque
 
 from barnabas.ports import Disk
 from barnabas.records.batch import TRANSACTIONAL_BIT, read_header
+from barnabas.server.datapath.state.producer_entry import CorruptSnapshot, decode_snapshot
 from barnabas.server.log import names, time_index, txn_index
 from barnabas.server.log.checkpoints import read_file
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.producer_log import end_marker
 from barnabas.server.log.rebuild import MAX_INDEX_BYTES
 from barnabas.server.log.segment import Segment
-from barnabas.server.log.state.producer_entry import CorruptSnapshot, decode_snapshot
 
 _MAGIC_AT = 16
 _LOW_ATTRIBUTES_AT = 22

@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, suppress
 from typing import Final
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.log.journaling import make_files
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import decode_partition_metadata, read_file
 from barnabas.server.log.errors import LogDamaged
@@ -20,7 +21,6 @@ from barnabas.server.log.journal import (
     lacks_synced,
     read_frames,
 )
-from barnabas.server.log.journaling import make_files
 from barnabas.server.log.scan import batch_is_valid
 from barnabas.server.log.segment import OVERHEAD
 

@@ -11,13 +11,13 @@ from functools import partial
 from typing import Final
 
 from barnabas.ports import Timer
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.flush import Flush, settle_together
 from barnabas.server.log.journal_restore import remove_journal
-from barnabas.server.log.log import Log
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.manifest_writer import ManifestWriter

@@ -11,8 +11,11 @@ from collections.abc import Callable, Iterable, Sequence
 
 from barnabas.ports import Clock, Disk, Executor, Random
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.tail import CACHE_BYTES
+from barnabas.server.datapath.log.writer import LogWriter, Schedule
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checked_clock import CheckedClock
 from barnabas.server.log.checkpoint_writer import CheckpointWriter
 from barnabas.server.log.checkpoints import TopicPartition
@@ -20,13 +23,10 @@ from barnabas.server.log.creation import make_partitions, new_log
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.errors import LogDamaged, StorageError
 from barnabas.server.log.files import DEFAULT_LIMIT, FilePool
-from barnabas.server.log.log import Log
 from barnabas.server.log.recovery import DAY_MS, Expected, open_log
 from barnabas.server.log.renames import Renames
-from barnabas.server.log.tail import CACHE_BYTES
 from barnabas.server.log.tier_state import RemotePart
 from barnabas.server.log.truncation import end_below, restart_at, truncate_to
-from barnabas.server.log.writer import LogWriter, Schedule
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 Opened = Callable[[Log | None, Exception | None], None]

@@ -14,15 +14,15 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checkpoints import read_file, write_temporary
 from barnabas.server.log.manifest import Listed, encode_manifest, read_manifest
 from barnabas.server.log.rebuild import MAX_INDEX_BYTES
 from barnabas.server.log.segment import Segment, read_fingerprint
 
 if TYPE_CHECKING:
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.log.manager import LogManager
 
 #: Manifests that are synced together.

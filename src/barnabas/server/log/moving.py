@@ -12,14 +12,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checkpoints import sync_path
 
 if TYPE_CHECKING:
     from barnabas.ports import Disk
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.log.directory import LogDirectory
-    from barnabas.server.log.log import Log
     from barnabas.server.log.manager import LogManager
 
 CHUNK_BYTES: Final = 1 << 20

@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final
 
 from barnabas.ports import Buffer, Disk
-from barnabas.records.batch import CONTROL_BIT, BatchHeader
+from barnabas.records.batch import (
+    CONTROL_BIT,
+    LENGTH_OFFSET,
+    LOG_OVERHEAD,
+    MAGIC_OFFSET,
+    BatchHeader,
+)
 from barnabas.records.control import ControlType, EndMarker, parse_control_key, read_marker
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import read_records
-from barnabas.server.log import names
-from barnabas.server.log.checkpoints import MAX_CHECKPOINT_BYTES, read_file, replace_unsynced
-from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.state.producer_entry import (
+from barnabas.server.datapath.state.producer_entry import (
     CorruptSnapshot,
     ProducerEntry,
     decode_snapshot,
 )
-from barnabas.server.log.state.producers import ProducerStates
+from barnabas.server.datapath.state.producers import ProducerStates
+from barnabas.server.log import names
+from barnabas.server.log.checkpoints import MAX_CHECKPOINT_BYTES, read_file, replace_unsynced
+from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.txn_index import AbortedTxn
 
 MAX_CONTROL_BYTES: Final = 1 << 20
@@ -59,12 +66,20 @@ def end_marker(header: BatchHeader, batch: Buffer) -> tuple[EndMarker, int] | No
     if header.records_count == 0:
         return None
     try:
-        record = read_records(batch, limit=MAX_CONTROL_BYTES)[0]
-        if parse_control_key(record.key) not in (ControlType.ABORT, ControlType.COMMIT):
-            return None
-        return read_marker(record), record.timestamp
+        return _read_marker(bytes(batch[LENGTH_OFFSET:LOG_OVERHEAD]), bytes(batch[MAGIC_OFFSET:]))
     except CorruptRecord as error:
         raise LogDamaged(f"broken control record at {header.base_offset}: {error}") from error
+
+
+@lru_cache(maxsize=8)
+def _read_marker(length: bytes, rest: bytes) -> tuple[EndMarker, int] | None:
+    """Of a batch without its offset and leader epoch. The rest is the same in all partitions of a
+    transaction, and so it is read once."""
+    batch = bytes(LENGTH_OFFSET) + length + bytes(MAGIC_OFFSET - LOG_OVERHEAD) + rest
+    record = read_records(batch, limit=MAX_CONTROL_BYTES)[0]
+    if parse_control_key(record.key) not in (ControlType.ABORT, ControlType.COMMIT):
+        return None
+    return read_marker(record), record.timestamp
 
 
 def snapshot_path(directory: str, offset: int) -> str:

@@ -6,10 +6,11 @@ from binascii import crc32
 
 from barnabas.ports import Disk, File
 from barnabas.records.batch import CONTROL_BIT, BatchHeader
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.producer_entry import encode_snapshot
 from barnabas.server.log import names, txn_index
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.manifest import Listed
 from barnabas.server.log.producer_log import (
@@ -23,7 +24,6 @@ from barnabas.server.log.producer_log import (
 from barnabas.server.log.rebuild import MAX_INDEX_BYTES, Recovered
 from barnabas.server.log.scan import headers
 from barnabas.server.log.segment import Segment, locate
-from barnabas.server.log.state.producer_entry import encode_snapshot
 
 
 def recover_producers(

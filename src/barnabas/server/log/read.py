@@ -14,12 +14,12 @@ from struct import Struct
 from typing import Final, TypeVar
 
 from barnabas.ports import Executor, File, Span
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.offset_order import check_order
 from barnabas.server.log import names, offset_index
 from barnabas.server.log.errors import LogDamaged, OffsetOutOfRange, WouldBlock
 from barnabas.server.log.index_windows import IndexWindows
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import Pread, pread_blocking, pread_nowait
-from barnabas.server.log.offset_order import check_order
 from barnabas.server.log.segment import MIN_LENGTH_V2, OVERHEAD, PEEK, Segment, locate
 from barnabas.server.log.txn_index import AbortedTxn, collect
 from barnabas.wire.errors import ErrorCode, KafkaError

@@ -6,13 +6,13 @@ from contextlib import suppress
 from typing import Final
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.state.epochs import LeaderEpochs
 from barnabas.server.log import names, offset_index, time_index
 from barnabas.server.log.checkpoints import read_file, replace_file, sync_path
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.scan import Scan, batch_is_valid
 from barnabas.server.log.segment import Segment, walk
-from barnabas.server.log.state.epochs import LeaderEpochs
 
 MAX_INDEX_BYTES: Final = 1 << 30
 

@@ -22,6 +22,8 @@ from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.epochs import LeaderEpochs
 from barnabas.server.log import names, offset_index, time_index
 from barnabas.server.log.checkpoints import (
     decode_partition_metadata,
@@ -33,14 +35,12 @@ from barnabas.server.log.damage import Damage, SegmentCheck
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.files import FilePool
 from barnabas.server.log.joining import find_gaps, restore_first, set_aside_foreign
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.manifest import Listed, discard_manifest, read_manifest
 from barnabas.server.log.producer_recovery import recover_producers
 from barnabas.server.log.rebuild import Recovered, first_timestamp, recover_segment
 from barnabas.server.log.segment import Segment, create_files, read_fingerprint, walk
 from barnabas.server.log.startup_cleanup import list_segments, remove_leftovers
-from barnabas.server.log.state.epochs import LeaderEpochs
 from barnabas.server.log.tier_state import TierState, attach_remote_part, read_tier_state
 
 DAY_MS: Final = 86400000

@@ -11,16 +11,16 @@ from contextlib import closing
 
 from barnabas.ports import Buffer
 from barnabas.records.batch import CONTROL_BIT
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.producers import ProducerStates
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import sync_path
 from barnabas.server.log.cleaning.plan import CleanedGroup
 from barnabas.server.log.damage import Batch
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
 from barnabas.server.log.producer_log import read_snapshot, track_batch
 from barnabas.server.log.scan import Scan, headers
 from barnabas.server.log.segment import Segment
-from barnabas.server.log.state.producers import ProducerStates
 
 NEVER_EXPIRES = 2**62
 

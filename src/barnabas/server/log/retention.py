@@ -7,10 +7,10 @@ from contextlib import suppress
 from typing import Final
 
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.checked_clock import CheckedClock
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import Segment, confirm_max_timestamp, load_max_timestamp
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.log import names
-from barnabas.server.log.log import Log
-from barnabas.server.log.pending import Pending
 from barnabas.server.log.producer_log import write_snapshot
 from barnabas.server.log.segment import create_files
 

@@ -16,10 +16,10 @@ from barnabas.records.batch import (
     crc_valid,
     read_header,
 )
+from barnabas.server.datapath.state.epochs import LeaderEpochs
 from barnabas.server.log import offset_index, time_index
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.segment import MIN_LENGTH, MIN_LENGTH_V2, OVERHEAD
-from barnabas.server.log.state.epochs import LeaderEpochs
 
 MAGIC_AT: Final = 16
 UNLIKELY_EPOCH_STEP: Final = 1024

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from barnabas.ports import Disk, Executor
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.log import Log
 from barnabas.server.log.segment import UNKNOWN, Segment, whole
 
 #: The segments per job (three files each) and, roughly, per call.

@@ -8,18 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from barnabas.metrics.timers import Times
 from barnabas.ports import Clock, Executor, File
 from barnabas.server.config.log_config import MAX_LONG
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.pending import Pending
+from barnabas.server.datapath.log.tail import Ends
 from barnabas.server.log import names
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.files import FilePool
-from barnabas.server.log.log import Log
-from barnabas.server.log.pending import Pending
 from barnabas.server.log.rounds import SyncPlan, sync_round
-from barnabas.server.log.tail import Ends
+
+GENTLE_BYTES: Final = 256 << 10
+"""About so much is synced at a time while nobody waits for it. A log always goes whole."""
+FILE_COST_BYTES: Final = 32 << 10
+"""What the sync of a file costs beyond its bytes, as bytes."""
 
 OnFailure = Callable[[str, OSError], None]
 T = TypeVar("T")
@@ -49,6 +54,7 @@ class Syncer:
         state, config = log.sync, log.config
         for piece in pieces:
             state.new_names |= piece.new
+            state.unsynced_bytes += piece.end_position - piece.position
             if piece.last:
                 state.rolled.append(piece)
             if not state.unsynced or state.unsynced[-1] is not piece.segment:
@@ -63,23 +69,36 @@ class Syncer:
         elif config.flush_ms < MAX_LONG and state.timer is None:
             state.timer = self._clock.call_later(config.flush_ms, partial(self._flush_due, log))
 
-    def sync_all(self, ends: Ends, done: Callable[[], None]) -> None:
-        """Call `done` when each log is synced up to its offset, which is stored, or is offline."""
-        waiting = 1
+    def sync_all(self, ends: Ends, hurry: Callable[[], bool], done: Callable[[], None]) -> None:
+        """Call `done` when each log is synced up to its offset, which is stored, or is offline.
+
+        Nobody waits for these syncs, but producers wait for the journal's, which queue behind them at
+        the device. So a few logs are synced at a time, until `hurry()` says that somebody does wait.
+        """
+        left, waiting = list(ends.items()), 0
 
         def synced(_: StorageError | None) -> None:
             nonlocal waiting
             waiting -= 1
             if not waiting:
+                go_on()
+
+        def go_on() -> None:
+            nonlocal waiting
+            budget = MAX_LONG if hurry() else GENTLE_BYTES
+            while left and budget > 0:
+                log, offset = left.pop()
+                if log.offline is None and log.sync.synced_offset < offset:
+                    waiting += 1
+                    budget -= FILE_COST_BYTES + log.sync.unsynced_bytes
+                    log.sync.flushes.append((offset, synced))
+                    self.want(log)
+            if waiting:
+                self.start()
+            else:
                 done()
 
-        for log, offset in ends.items():
-            if log.offline is None and log.sync.synced_offset < offset:
-                waiting += 1
-                log.sync.flushes.append((offset, synced))
-                self.want(log)
-        self.start()
-        synced(None)
+        go_on()
 
     def want(self, log: Log) -> None:
         """Put a log into the next round."""
@@ -186,6 +205,7 @@ def _plan(log: Log, max_files: int) -> SyncPlan:
     times while the disk was stalled must not hold all their files open at once.
     """
     state = log.sync
+    state.unsynced_bytes = 0
     if state.timer is not None:
         state.timer.cancel()
         state.timer = None

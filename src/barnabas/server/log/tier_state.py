@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.epochs import LeaderEpochs
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
-from barnabas.server.log.state.epochs import LeaderEpochs
 
 VERSION: Final = 1
 

@@ -9,9 +9,9 @@ from barnabas.ports import Disk, Executor, File
 from barnabas.records.batch import HEADER_SIZE, MAGIC, iter_batches, read_header
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_records
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names, offset_index, time_index
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.scan import MAGIC_AT
 from barnabas.server.log.segment import UNKNOWN, Place, Segment, walk

@@ -6,10 +6,11 @@ Both block and need a log without writes, which `LogManager.truncate` ensures.
 from __future__ import annotations
 
 from barnabas.ports import Disk
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.producer_entry import decode_snapshot
 from barnabas.server.log import names, offset_index, time_index, txn_index
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.files import FilePool
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.producer_log import newest_snapshot, snapshot_path, write_snapshot
@@ -17,7 +18,6 @@ from barnabas.server.log.producer_recovery import replay
 from barnabas.server.log.rebuild import MAX_INDEX_BYTES, first_timestamp
 from barnabas.server.log.recovery import DAY_MS, remove_segments
 from barnabas.server.log.segment import Segment, create_files, locate, walk
-from barnabas.server.log.state.producer_entry import decode_snapshot
 from barnabas.server.log.tier_state import RemotePart, attach_remote_part, write_tier_state
 
 

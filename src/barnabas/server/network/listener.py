@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.ports import Clock, StreamProtocol
 from barnabas.ports import Listener as Socket
-from barnabas.server.network.connection import Connection
+from barnabas.server.datapath.network.connection import Connection
+from barnabas.server.datapath.network.request import API_VERSIONS, Entry
 from barnabas.server.network.connection_rate import ConnectionRateLimiter
 from barnabas.server.requests.limits import HEADER_CACHE_BYTES, SCRATCH_BYTES
-from barnabas.server.requests.request import API_VERSIONS, Entry
 from barnabas.server.scheduling.scheduler import Scheduler
 from barnabas.wire.apis import keys
 from barnabas.wire.errors import ProtocolError
@@ -21,10 +21,10 @@ from barnabas.wire.headers import parse_request_header
 
 if TYPE_CHECKING:
     from barnabas.server.authorization.principal import Principal
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
+    from barnabas.server.datapath.network.request_times import RequestRecorder
     from barnabas.server.network.connection_limits import ConnectionLimits
-    from barnabas.server.network.memory_budget import MemoryBudget
     from barnabas.server.requests.quotas import Quotas
-    from barnabas.server.requests.request_times import RequestRecorder
     from barnabas.server.security.listener_security import ListenerSecurity
 
 log = logging.getLogger("barnabas.server")
@@ -124,7 +124,7 @@ class ListenerContext:
             return self._unsupported_api_versions
         raise ProtocolError(f"API {api_key} version {api_version} is not served on {self.name}")
 
-    def parse_header(self, connection: Connection, frame: bytearray) -> int:
+    def parse_header(self, connection: Connection, frame: bytes | bytearray) -> int:
         """Read the client id of a request header and remember it; returns where the body starts."""
         header = parse_request_header(memoryview(frame)[4:])
         connection.client_id = header.client_id

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from barnabas.ports import Clock, Timer
 
 if TYPE_CHECKING:
-    from barnabas.server.network.connection import Connection
+    from barnabas.server.datapath.network.connection import Connection
 
 
 class Mute:

@@ -14,8 +14,8 @@ from barnabas.server.requests.limits import (
 )
 
 if TYPE_CHECKING:
-    from barnabas.server.network.connection import Connection
-    from barnabas.server.network.memory_budget import MemoryBudget
+    from barnabas.server.datapath.network.connection import Connection
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
 
 _SIZE: Final = Struct(">i")
 

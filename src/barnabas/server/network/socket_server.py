@@ -21,12 +21,12 @@ from barnabas.wire.addresses import is_loopback
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
+    from barnabas.server.datapath.network.request import Entry
+    from barnabas.server.datapath.network.request_times import RequestRecorder
     from barnabas.server.internode import Connector
-    from barnabas.server.network.memory_budget import MemoryBudget
     from barnabas.server.requests.authorization import Authorization
     from barnabas.server.requests.quotas import Quotas
-    from barnabas.server.requests.request import Entry
-    from barnabas.server.requests.request_times import RequestRecorder
 
 log = logging.getLogger("barnabas.server")
 

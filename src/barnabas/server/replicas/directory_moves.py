@@ -8,8 +8,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.moving import CHUNK_BYTES, POLL_MS, FileCopy, LogMove, SourceFailed
 from barnabas.server.metadata.features import MV_DIRECTORY_ASSIGNMENT
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -24,9 +24,9 @@ from barnabas.wire.messages.assign_replicas_to_dirs_response import AssignReplic
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.log.volume import Volume
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.log.directory import LogDirectory
-    from barnabas.server.log.volume import Volume
-    from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.replicas.replica_manager import Key, ReplicaManager
 
 log = logging.getLogger("barnabas.server")

@@ -19,30 +19,31 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import BrokeProtocol, ClientError
 from barnabas.records.errors import CorruptRecord
-from barnabas.server.log.errors import StorageError
-from barnabas.server.log.follower import Overlap, append_fetched, truncation_offset
-from barnabas.server.log.retention import raise_log_start
-from barnabas.server.replicas.fetch_sessions import (
+from barnabas.server.datapath.log.follower import Overlap, append_fetched, truncation_offset
+from barnabas.server.datapath.replicas.fetch_sessions import (
     INITIAL_EPOCH,
     NO_SESSION,
-    NOT_REPORTED,
-    REPLICA_STATE_FROM,
     next_epoch,
 )
+from barnabas.server.datapath.replicas.following import (
+    Appends,
+    Fetched,
+    Followed,
+    FollowerSession,
+    read_response,
+)
+from barnabas.server.log.errors import StorageError
+from barnabas.server.log.retention import raise_log_start
 from barnabas.server.replicas.flipped_epoch import find_flipped_epoch
 from barnabas.server.replicas.outdated import MISSED_DELETES, WRONG_START, may_lack_deletes
 from barnabas.wire.backoff import backoff_ms
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
+from barnabas.wire.message import Encoded
 from barnabas.wire.messages.fetch_request import (
-    FetchPartition,
     FetchRequest,
-    FetchTopic,
-    ForgottenTopic,
-    ReplicaState,
 )
-from barnabas.wire.messages.fetch_response import FetchResponse, PartitionData
 from barnabas.wire.messages.list_offsets_request import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -61,9 +62,9 @@ from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLea
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.internode import Peer
     from barnabas.server.quotas.replication import Throttle
-    from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.replicas.replica_manager import ReplicaManager
 
@@ -78,7 +79,6 @@ EARLIEST_LOCAL: Final = -4
 FIRST_BACKOFF_MS: Final = 10
 #: The longest a throttled partition waits before it checks the rate again.
 THROTTLE_CHECK_MS: Final = 500
-NO_DEADLINE: Final = 2**62
 #: Errors that go away when both brokers have the same metadata.
 _EXPECTED: Final = frozenset(
     {
@@ -114,73 +114,17 @@ NO_TIERS: Final = (
     "remote.log.storage.system.enable and barnabas.remote.url"
 )
 
-Key = tuple[bytes, int]
-"""Topic id and partition."""
 
+class _EncodedFetch(Encoded):
+    """A Fetch that `FollowerSession` has written."""
 
-class Followed:
-    """One partition, for as long as its leader epoch lasts."""
-
-    __slots__ = (
-        "epoch",
-        "failure",
-        "failures",
-        "hosted",
-        "key",
-        "log_start",
-        "paused",
-        "refuses",
-        "sent",
-    )
-
-    def __init__(self, hosted: HostedPartition) -> None:
-        self.hosted = hosted
-        self.key: Key = (hosted.topic_id, hosted.index)
-        self.epoch = hosted.replica.leader_epoch
-        #: The log start to report: one that survives a crash.
-        self.log_start = hosted.log.earliest_offset
-        self.paused = False
-        #: The leader's session has this partition in this epoch, so its answers apply.
-        self.sent = False
-        self.failures = 0
-        #: Why it makes no progress, if that needs an operator. Logged once.
-        self.failure: str | None = None
-        #: Committed offsets that the leader lacks and this replica keeps.
-        self.refuses = 0
+    __slots__ = ()
+    NAME = FetchRequest.NAME
+    API_KEY = FetchRequest.API_KEY
 
 
 class _NoRemotePart(Exception):
     """The state that precedes the leader's local log cannot be read from the object store."""
-
-
-class _Appends:
-    """Waits until the appends of one response are safe."""
-
-    __slots__ = ("deadline_ms", "done", "left")
-
-    def __init__(self) -> None:
-        self.deadline_ms = NO_DEADLINE
-        self.left = 0
-        self.done: asyncio.Future[None] | None = None
-
-    def add(self, hosted: HostedPartition) -> None:
-        """Wait for all that a partition has appended."""
-        if hosted.safe_offset < hosted.log.end_offset:
-            self.left += 1
-            hosted.wait_local(hosted.log.end_offset, self)
-
-    async def safe(self) -> None:
-        """Wait until all added partitions are safe."""
-        if self.left:
-            self.done = asyncio.get_running_loop().create_future()
-            await self.done
-
-    def reached(self, hosted: HostedPartition, error: ErrorCode) -> None:
-        """One partition is safe, or is not followed any more."""
-        del hosted, error
-        self.left -= 1
-        if not self.left and self.done is not None and not self.done.done():
-            self.done.set_result(None)
 
 
 class ReplicaFetcher:
@@ -195,29 +139,27 @@ class ReplicaFetcher:
         leader_id: int,
     ) -> None:
         self.leader_id = leader_id
-        self.partitions: dict[Key, Followed] = {}
         self._node = node
         self._peers = peers
         self._rate_limit = throttle
         self._manager = manager
         self._peer: Peer | None = None
-        #: What the next request has to add or update, and to remove.
-        self._changed: dict[Key, Followed] = {}
-        self._forgotten: dict[Key, None] = {}
-        self._in_session: set[Key] = set()
-        self._session_id = NO_SESSION
-        self._session_epoch = INITIAL_EPOCH
         self._work = asyncio.Event()
         self._closed = False
         #: Why the leader cannot be fetched from, once that has lasted.
         self.unreachable: str | None = None
         config = node.config
-        self._max_wait_ms = config.get_int("replica.fetch.wait.max.ms")
-        self._min_bytes = config.get_int("replica.fetch.min.bytes")
-        self._max_bytes = config.get_int("replica.fetch.response.max.bytes")
-        self._partition_bytes = config.get_int("replica.fetch.max.bytes")
+        max_wait_ms = config.get_int("replica.fetch.wait.max.ms")
+        self._session = FollowerSession(
+            self,
+            max_wait_ms,
+            config.get_int("replica.fetch.min.bytes"),
+            config.get_int("replica.fetch.response.max.bytes"),
+            config.get_int("replica.fetch.max.bytes"),
+        )
+        self.partitions = self._session.partitions
         self._max_backoff_ms = max(1, config.get_int("replica.fetch.backoff.ms"))
-        self._timeout_ms = config.get_int("replica.socket.timeout.ms") + self._max_wait_ms
+        self._timeout_ms = config.get_int("replica.socket.timeout.ms") + max_wait_ms
 
     # -- partitions ------------------------------------------------------------------------------
 
@@ -256,9 +198,9 @@ class ReplicaFetcher:
     def _pause(self, followed: Followed) -> None:
         followed.paused = True
         followed.sent = False
-        self._changed.pop(followed.key, None)
-        if followed.key in self._in_session:
-            self._forgotten[followed.key] = None
+        self._session.changed.pop(followed, None)
+        if followed.key in self._session.listed:
+            self._session.forgotten[followed.key] = None
 
     def _resume(self, followed: Followed) -> None:
         hosted = followed.hosted
@@ -272,8 +214,8 @@ class ReplicaFetcher:
             self._manager.writer.flush(hosted.log, lambda _: self._resume(followed))
             return
         followed.paused = False
-        self._forgotten.pop(followed.key, None)
-        self._changed[followed.key] = followed
+        self._session.forgotten.pop(followed.key, None)
+        self._session.changed[followed] = None
         self._work.set()
 
     def _pause_for(self, followed: Followed, delay_ms: int) -> None:
@@ -298,7 +240,9 @@ class ReplicaFetcher:
         """Fetch until closed."""
         failures = delay_ms = 0
         while not self._closed:
-            if not self._changed and len(self._in_session) == len(self._forgotten):
+            if not self._session.changed and len(self._session.listed) == len(
+                self._session.forgotten
+            ):
                 self._work.clear()
                 await self._work.wait()
                 continue
@@ -316,15 +260,13 @@ class ReplicaFetcher:
 
     def _restart_session(self) -> None:
         """The next request is a full one. It names the old session, which the leader then closes."""
-        self._session_epoch = INITIAL_EPOCH
-        self._in_session.clear()
-        self._forgotten.clear()
-        # Those that returned records are in `_changed` already: they go last, so none starves.
-        last, self._changed = self._changed, {}
-        for key, followed in self.partitions.items():
-            if not followed.paused and key not in last:
-                self._changed[key] = followed
-        self._changed.update(last)
+        self._session.epoch = INITIAL_EPOCH
+        self._session.listed.clear()
+        self._session.forgotten.clear()
+        # Those that returned records are in `changed` already: they go last, so none starves.
+        idle = [each for each in self.partitions.values() if not each.paused]
+        last = self._session.changed
+        self._session.changed = {each: None for each in idle if each not in last} | last
 
     def _connect(self) -> Peer:
         if self._peer is None:
@@ -337,64 +279,30 @@ class ReplicaFetcher:
         if version < TOPIC_IDS_FROM:
             text = "the leader is older than Apache Kafka 3.1; upgrade it first"
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, text)
+        body = self._session.request(version, self._node.node_id, self._node.broker_epoch)
         response = await connection.request(
-            self._request(version), FetchResponse, timeout_ms=self._timeout_ms, version=version
+            _EncodedFetch(body), Encoded, timeout_ms=self._timeout_ms, version=version
         )
-        if response.error_code:
-            self._session_id = NO_SESSION
-            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, _error_name(response.error_code))
+        try:
+            error_code, session_id, partitions = read_response(bytes(response.body))
+        except ProtocolError as error:
+            self.disconnect()
+            raise BrokeProtocol(str(error)) from error
+        if error_code:
+            self._session.id = NO_SESSION
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, _error_name(error_code))
         self.unreachable = None
-        self._session_id = response.session_id
-        self._session_epoch = next_epoch(self._session_epoch)
-        await self._take(response)
-        if self._session_id == NO_SESSION:
+        self._session.id = session_id
+        self._session.epoch = next_epoch(self._session.epoch)
+        appends = Appends()
+        starts = self._session.take(partitions, appends)
+        await appends.safe()
+        if starts:
+            self._raise_log_starts(starts)
+        if self._session.id == NO_SESSION:
             self._restart_session()
 
-    def _request(self, version: int) -> FetchRequest:
-        topics: list[FetchTopic] = []
-        for followed in list(self._changed.values()):
-            hosted = followed.hosted
-            if hosted.follower_throttled and self._throttle(followed):
-                continue
-            followed.sent = True
-            self._in_session.add(followed.key)
-            if not topics or topics[-1].topic_id != hosted.topic_id:
-                topics.append(FetchTopic(hosted.topic, hosted.topic_id, []))
-            own = hosted.log
-            topics[-1].partitions.append(
-                FetchPartition(
-                    hosted.index,
-                    followed.epoch,
-                    own.end_offset,
-                    own.latest_epoch,
-                    followed.log_start,
-                    self._partition_bytes,
-                    high_watermark=own.high_watermark if followed.refuses else NOT_REPORTED,
-                )
-            )
-        self._changed.clear()
-        forgotten: dict[bytes, list[int]] = {}
-        for key in self._forgotten:
-            self._in_session.discard(key)
-            forgotten.setdefault(key[0], []).append(key[1])
-        self._forgotten.clear()
-        node = self._node
-        request = FetchRequest(
-            max_wait_ms=self._max_wait_ms,
-            min_bytes=self._min_bytes,
-            max_bytes=self._max_bytes,
-            session_id=self._session_id,
-            session_epoch=self._session_epoch,
-            topics=topics,
-            forgotten_topics_data=[ForgottenTopic("", *each) for each in forgotten.items()],
-        )
-        if version >= REPLICA_STATE_FROM:
-            request.replica_state = ReplicaState(node.node_id, node.broker_epoch)
-        else:
-            request.replica_id = node.node_id
-        return request
-
-    def _throttle(self, followed: Followed) -> bool:
+    def holds_back(self, followed: Followed) -> bool:
         """Pause a throttled replica that is behind while the rate is exceeded."""
         replica = followed.hosted.replica
         caught_up = 0 <= replica.leader_high_watermark <= followed.hosted.log.end_offset
@@ -407,27 +315,8 @@ class ReplicaFetcher:
 
     # -- responses -------------------------------------------------------------------------------
 
-    async def _take(self, response: FetchResponse) -> None:
-        appends = _Appends()
-        starts: list[tuple[Followed, int]] = []
-        for topic in response.responses:
-            for data in topic.partitions:
-                followed = self.partitions.get((topic.topic_id, data.partition_index))
-                if (
-                    followed is None
-                    or not followed.sent
-                    or not self._take_partition(followed, data)
-                ):
-                    continue
-                appends.add(followed.hosted)
-                if data.log_start_offset > followed.log_start:
-                    starts.append((followed, data.log_start_offset))
-        await appends.safe()
-        if starts:
-            self._raise_log_starts(starts)
-
-    def _take_partition(self, followed: Followed, data: PartitionData) -> bool:
-        """False when the partition was paused."""
+    def goes_on(self, followed: Followed, data: Fetched) -> bool:
+        """Act on an error or a divergence, or confirm an old log. False if the partition is paused."""
         hosted = followed.hosted
         if data.error_code:
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -438,63 +327,42 @@ class ReplicaFetcher:
                 expected = data.error_code in _EXPECTED
                 self._back_off(followed, None if expected else _error_name(data.error_code))
             return False
-        diverging = data.diverging_epoch
-        if diverging.end_offset >= 0 or diverging.epoch >= 0:
+        if data.diverges:
             own = hosted.log
             offset = truncation_offset(
-                own.epochs, own.end_offset, diverging.epoch, diverging.end_offset
+                own.epochs, own.end_offset, data.diverging_epoch, data.diverging_end
             )
             # Compaction can take all records of an epoch, and a copy of that log never learns of it.
             compacted = "compact" in own.config.cleanup_policy
-            if self._refuses(followed, max(offset, diverging.end_offset) if compacted else offset):
+            if self._refuses(followed, max(offset, data.diverging_end) if compacted else offset):
                 return False
             if offset < own.end_offset:
                 self._repair(followed, partial(self._truncate, followed, offset))
             else:
                 self._back_off(followed, "the leader reports a divergence behind this log's end")
             return False
-        if hosted.log.unconfirmed and self._starts_over(followed, data):
-            return False
-        if data.records and not self._append(followed, data):
-            return False
-        followed.failures = 0
-        followed.failure = None
-        followed.refuses = 0
-        hosted.replica.leader_high_watermark = data.high_watermark
-        hosted.progress()
-        return True
+        return not (hosted.log.unconfirmed and self._starts_over(followed, data))
 
-    def _append(self, followed: Followed, data: PartitionData) -> bool:
-        hosted = followed.hosted
-        own = hosted.log
-        if not own.volume.can_replicate(hosted.topic, len(data.records or b"")):
-            self._pause_for(followed, self._max_backoff_ms)  # `DiskSpace` has logged why
-            return False
-        try:
-            nbytes = append_fetched(own, data.records or b"", followed.epoch)
-        except Overlap as overlap:
-            if own.log_start_offset < own.end_offset:
-                self._back_off(followed, str(overlap))
-            else:  # the leader's log starts inside its first batch
-                begin = partial(self._begin_with, followed, overlap.base_offset, data)
-                self._repair(followed, begin)
-            return False
-        except CorruptRecord as error:
-            self._back_off(followed, f"it sent damaged records: {error}")
-            return False
-        except StorageError:
+    def not_appended(self, followed: Followed, data: Fetched, error: Exception | None) -> None:
+        """Pause a partition whose records had `error`, or had no batch that it could take."""
+        own = followed.hosted.log
+        if isinstance(error, Overlap) and own.log_start_offset >= own.end_offset:
+            # The leader's log starts inside its first batch.
+            self._repair(followed, partial(self._begin_with, followed, error.base_offset, data))
+        elif isinstance(error, StorageError):
             self._pause(followed)
-            return False
-        if not nbytes:
-            self._back_off(followed)
-            return False
-        own.volume.charge(nbytes)
-        hosted.counters.replication_bytes_in += nbytes
-        if hosted.follower_throttled:
-            now_ms = self._node.clock.monotonic_ms()
-            self._rate_limit.record(nbytes, now_ms)
-        self._changed[followed.key] = followed
-        return True
+        elif isinstance(error, CorruptRecord):
+            self._back_off(followed, f"it sent damaged records: {error}")
+        else:
+            self._back_off(followed, None if error is None else str(error))
+
+    def lacks_space(self, followed: Followed) -> None:
+        """Pause a partition whose disk is too full. `DiskSpace` has logged why."""
+        self._pause_for(followed, self._max_backoff_ms)
+
+    def count_throttled(self, nbytes: int) -> None:
+        """A throttled partition has appended these bytes."""
+        self._rate_limit.record(nbytes, self._node.clock.monotonic_ms())
 
     def _raise_log_starts(self, starts: list[tuple[Followed, int]]) -> None:
         """Follow the leader's log start, and report it once it is checkpointed."""
@@ -510,18 +378,18 @@ class ReplicaFetcher:
             for followed, start in moved:
                 followed.log_start = max(followed.log_start, start)
                 if self._current(followed) and not followed.paused:
-                    self._changed[followed.key] = followed
+                    self._session.changed[followed] = None
 
         if moved:
             self._manager.keep_log_starts(checkpointed)
 
     # -- truncation ------------------------------------------------------------------------------
 
-    def _starts_over(self, followed: Followed, data: PartitionData) -> bool:
+    def _starts_over(self, followed: Followed, data: Fetched) -> bool:
         """Whether the log may be an old copy that missed deletes, and is emptied to be copied again."""
         own = followed.hosted.log
         try:
-            outdated = may_lack_deletes(own, data.records or b"")
+            outdated = may_lack_deletes(own, memoryview(data.body)[data.start : data.stop])
         except (CorruptRecord, OSError):
             return False  # the append meets the same error
         own.unconfirmed = not outdated and own.end_offset < data.high_watermark
@@ -597,18 +465,18 @@ class ReplicaFetcher:
             await self._manager.truncate(followed.hosted, offset, full=full)
             followed.log_start = followed.hosted.log.earliest_offset
 
-    async def _begin_with(self, followed: Followed, base_offset: int, data: PartitionData) -> None:
+    async def _begin_with(self, followed: Followed, base_offset: int, data: Fetched) -> None:
         """Restart an empty log at the first batch of a response, and take that response."""
         hosted = followed.hosted
         await self._truncate(followed, base_offset, full=True)
         if not self._current(followed):
             return
         try:
-            append_fetched(hosted.log, data.records or b"", followed.epoch)
+            append_fetched(hosted.log, data.body, followed.epoch, data.start, data.stop)
         except (CorruptRecord, Overlap) as error:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
         hosted.replica.leader_high_watermark = data.high_watermark
-        appends = _Appends()
+        appends = Appends()
         appends.add(hosted)
         await appends.safe()
         self._raise_log_starts([(followed, data.log_start_offset)])

@@ -11,14 +11,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import CRC_OFFSET, read_header
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log.damage import Batch, SegmentCheck
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.replicas.peer_reader import PeerReader
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.replicas.peers import BrokerPeers
 
 #: No restore sets the metadata back by so many epochs. Uncommitted records then need no other copy.

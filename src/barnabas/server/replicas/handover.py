@@ -25,8 +25,8 @@ from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.isr import IsrManager
-    from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.replicas.replica_manager import ReplicaManager
 

@@ -20,7 +20,7 @@ from barnabas.wire.backoff import backoff_ms
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.replicas.repair import Repair
     from barnabas.server.replicas.replica_manager import ReplicaManager

@@ -20,8 +20,8 @@ from barnabas.wire.messages.alter_partition_request import (
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.digest import Digest
-    from barnabas.server.replicas.partition import HostedPartition
 
 PARTITIONS_PER_REQUEST: Final = 1_000
 RETRY_FIRST_MS: Final = 50

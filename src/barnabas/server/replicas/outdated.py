@@ -11,7 +11,7 @@ from typing import Final
 
 from barnabas.ports import Buffer
 from barnabas.records.batch import iter_batches
-from barnabas.server.log.log import Log
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import load_max_timestamp
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 
-from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 Found = HostedPartition | ErrorCode | None
@@ -30,7 +30,8 @@ class Partitions:
         self.on_open: Callable[[HostedPartition], None] = lambda _: None
         #: Called with each partition that is no longer served.
         self.on_drop: Callable[[HostedPartition], None] = lambda _: None
-        self._hosted: dict[tuple[str, int], HostedPartition] = {}
+        #: The open partitions by topic and index. The data path looks here before it calls `get`.
+        self.by_topic: dict[str, dict[int, HostedPartition]] = {}
         #: Those at which an acknowledgement has waited since the last `expire`.
         self._awaited: dict[HostedPartition, None] = {}
         self._opening: dict[tuple[str, int], asyncio.Future[None]] = {}
@@ -40,18 +41,19 @@ class Partitions:
         self._dropped: set[tuple[str, int]] = set()
 
     def __iter__(self) -> Iterator[HostedPartition]:
-        return iter(list(self._hosted.values()))
+        return iter([hosted for topic in self.by_topic.values() for hosted in topic.values()])
 
     def __len__(self) -> int:
-        return len(self._hosted)
+        return sum(map(len, self.by_topic.values()))
 
     def opened(self, topic: str, index: int) -> HostedPartition | None:
         """The partition if it is open already."""
-        return self._hosted.get((topic, index))
+        hosted = self.by_topic.get(topic)
+        return None if hosted is None else hosted.get(index)
 
     def get(self, topic: str, index: int) -> Found:
         """The partition without waiting."""
-        hosted = self._hosted.get((topic, index))
+        hosted = self.opened(topic, index)
         if hosted is not None:
             return hosted
         return self._locate(topic, index) or self._broken.get((topic, index))
@@ -73,7 +75,7 @@ class Partitions:
                 self._broken[key] = error.code
             return error.code
         else:
-            self._hosted[key] = hosted
+            self.by_topic.setdefault(topic, {})[index] = hosted
             hosted.awaited = self._awaited
             self.on_open(hosted)
             return hosted
@@ -88,8 +90,11 @@ class Partitions:
         self._broken.pop(key, None)
         if key in self._opening:
             self._dropped.add(key)
-        hosted = self._hosted.pop(key, None)
+        hosted = self.opened(topic, index)
         if hosted is not None:
+            del self.by_topic[topic][index]
+            if not self.by_topic[topic]:
+                del self.by_topic[topic]
             hosted.stop(error)
             self.on_drop(hosted)
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from barnabas.client.errors import ClientError
 from barnabas.records.batch import crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
+from barnabas.server.datapath.replicas.fetch_sessions import DEBUG_CONSUMER, REPLICA_STATE_FROM
 from barnabas.server.log.damage import Batch
-from barnabas.server.replicas.fetch_sessions import DEBUG_CONSUMER, REPLICA_STATE_FROM
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_request import (
     FetchPartition,
@@ -25,7 +25,7 @@ from barnabas.wire.messages.fetch_response import FetchResponse
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.replicas.peers import BrokerPeers
 
 FETCH_BYTES: Final = 1 << 20

@@ -16,7 +16,7 @@ from barnabas.server.requests.limit_log import LimitLog
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
 
 #: The inverse share of entries that may be strangers: producer ids that the cluster never issued,

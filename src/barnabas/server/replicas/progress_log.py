@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.server.replicas.digest import name_brokers
 
 if TYPE_CHECKING:
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.replica_manager import ReplicaManager
 
 log = logging.getLogger("barnabas.server")

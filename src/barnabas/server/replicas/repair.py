@@ -17,8 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from barnabas.records.batch import iter_batches
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.cleaning.plan import CleanedGroup
 from barnabas.server.log.cleaning.swap import Swap, discard
 from barnabas.server.log.damage import MISSING, Batch, Damage, SegmentCheck
@@ -29,8 +29,8 @@ from barnabas.server.storage.scrubber import check_of
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.log.log import Log
-    from barnabas.server.log.state.producers import ProducerStates
+    from barnabas.server.datapath.log.log import Log
+    from barnabas.server.datapath.state.producers import ProducerStates
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.replicas.replica_manager import ReplicaManager
 

@@ -22,14 +22,17 @@ from barnabas.server.config import topics
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.config.values import ConfigError
-from barnabas.server.controller.lease import Lease
 from barnabas.server.controller.topics import made_when_used
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.writer import LogWriter
+from barnabas.server.datapath.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.topic_counters import TopicTable
+from barnabas.server.datapath.state.lease import Lease
+from barnabas.server.datapath.state.replica import Replica
 from barnabas.server.log.errors import LogDamaged, StorageError
-from barnabas.server.log.log import Log
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.names import LOG_STARTS, PARTITION_METADATA
 from barnabas.server.log.tier_state import RemotePart
-from barnabas.server.log.writer import LogWriter
 from barnabas.server.metadata.features import MV_DIRECTORY_ASSIGNMENT
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.image.configs import BROKER, TOPIC
@@ -41,10 +44,7 @@ from barnabas.server.metadata.image.partition import (
 )
 from barnabas.server.replicas.digest import Digest, name_partitions
 from barnabas.server.replicas.directory_assignments import may_be_away
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.partition_table import Partitions
-from barnabas.server.replicas.state.replica import Replica
-from barnabas.server.replicas.topic_counters import TopicTable
 from barnabas.server.replicas.withdrawals import Withdrawals
 from barnabas.server.storage.folders import Fate, is_damaged_id
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -100,7 +100,9 @@ class ReplicaManager:
         #: With tiered storage: reads the state behind some offsets, given the last one's leader epoch.
         self.read_remote_part: ReadRemotePart | None = None
         self.partitions = Partitions(self._locate, self._load)
-        self.lease = Lease(manager.clock, self.partitions.progress)
+        self.lease = Lease(
+            manager.clock.monotonic_ns, manager.clock.wall_ns, self.partitions.progress
+        )
         self.counters = TopicTable()
         self.digest = Digest(manager.clock)
         self.withdrawals = Withdrawals(manager, lambda hosted: self.on_role(hosted))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from barnabas.server.datapath.state.replica import NO_LEADER
 from barnabas.server.metadata.image.partition import RECOVERING
 from barnabas.server.quotas.replication import UNLIMITED, Throttle
 from barnabas.server.replicas.directory_moves import DirectoryMoves
@@ -17,7 +18,6 @@ from barnabas.server.replicas.healer import Healer
 from barnabas.server.replicas.isr import IsrManager
 from barnabas.server.replicas.peers import BrokerPeers
 from barnabas.server.replicas.progress_log import ProgressLog
-from barnabas.server.replicas.state.replica import NO_LEADER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,12 +25,13 @@ if TYPE_CHECKING:
     from barnabas.ports import Timer
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.replicas.fetch_sessions import FetchSessionCache
+    from barnabas.server.datapath.replicas.following import Followed
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.internode import Connector
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage
-    from barnabas.server.replicas.fetch_sessions import FetchSessionCache
-    from barnabas.server.replicas.fetcher import Followed, ReplicaFetcher
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.replicas.fetcher import ReplicaFetcher
     from barnabas.server.replicas.replica_manager import ReplicaManager
 
 #: A follower can add a partition to its session only when its parked Fetch returns. So for this long

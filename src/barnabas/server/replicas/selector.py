@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.state.replica import Replica
     from barnabas.server.metadata.image.cluster import ClusterImage
-    from barnabas.server.replicas.state.replica import Replica
 
 LEADER: Final = -1
 

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 from barnabas.server.metadata.image.partition import DIRECTORY_LOST, NO_LEADER, Partition
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.log.checkpoints import TopicPartition
     from barnabas.server.log.manager import LogManager
-    from barnabas.server.replicas.partition import HostedPartition
 
 
 class Cause(Flag):

@@ -13,8 +13,8 @@ from barnabas.wire.apis import API, keys
 if TYPE_CHECKING:
     from barnabas.ports import Clock
     from barnabas.server.authorization.principal import Principal
-    from barnabas.server.network.connection import Connection
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.connection import Connection
+    from barnabas.server.datapath.network.request import Request
 
 audit = logging.getLogger("barnabas.audit")
 

@@ -13,7 +13,7 @@ from barnabas.server.scheduling.scheduler import CLIENT
 
 if TYPE_CHECKING:
     from barnabas.ports import Clock
-    from barnabas.server.network.connection import Connection
+    from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.scheduling.meter import Longest
 
 FREE_STEP_NS: Final = 2_000_000

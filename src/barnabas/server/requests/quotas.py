@@ -18,11 +18,11 @@ from barnabas.server.scheduling.meter import Meter
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.network.connection import Connection
+    from barnabas.server.datapath.network.request import Request
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage
-    from barnabas.server.network.connection import Connection
     from barnabas.server.network.listener import ListenerContext
-    from barnabas.server.requests.request import Request
 
 
 log = logging.getLogger("barnabas.server")

@@ -21,10 +21,10 @@ from barnabas.wire.limits import SLICE
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.network.memory_budget import MemoryBudget
-    from barnabas.server.network.response_queue import ResponseQueue
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
+    from barnabas.server.datapath.network.request import Payload, Request
+    from barnabas.server.datapath.network.response_queue import ResponseQueue
     from barnabas.server.requests.authorization import Authorization
-    from barnabas.server.requests.request import Payload, Request
 
 _CORRELATION: Final = Struct(">i")
 #: A response with at most this many partitions is built without yielding the loop.

@@ -7,7 +7,7 @@ from struct import Struct
 from typing import Any, Final
 
 from barnabas.ports import Buffer, Span
-from barnabas.server.requests.request import API_VERSIONS, Request
+from barnabas.server.datapath.network.request import API_VERSIONS, Request
 from barnabas.server.requests.response_limiter import ResponseLimiter
 from barnabas.wire import codec
 from barnabas.wire.apis import API

@@ -10,7 +10,7 @@ from barnabas.wire.errors import ErrorCode
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.schema_validation.validator import Validator

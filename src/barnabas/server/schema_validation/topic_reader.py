@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from barnabas.records.batch import crc_valid, iter_batches
 from barnabas.records.control import ControlType, parse_control_key
 from barnabas.records.record import CorruptRecord, Record, read_records
+from barnabas.server.datapath.replicas.fetch_sessions import DEBUG_CONSUMER, REPLICA_STATE_FROM
 from barnabas.server.log.read import ColdRead, read
-from barnabas.server.replicas.fetch_sessions import DEBUG_CONSUMER, REPLICA_STATE_FROM
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages import fetch_request, list_offsets_request
 from barnabas.wire.messages.fetch_response import FetchResponse
@@ -22,8 +22,8 @@ from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 
 if TYPE_CHECKING:
     from barnabas.ports import Buffer, Executor
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.internode import Peer
-    from barnabas.server.replicas.partition import HostedPartition
 
 READ_BYTES: Final = 1 << 18
 INFLATED_BYTES: Final = 32 << 20

@@ -33,19 +33,15 @@ from barnabas.registry.validation.batches import (
     schema_ids,
 )
 from barnabas.registry.validation.payloads import Names, RecordNames
-from barnabas.server.replicas.append import (
-    INFLATED_BYTES,
-    WALK_INLINE_BYTES,
-    WALK_RECORDS,
-    Appended,
-)
+from barnabas.server.replicas.append import Appended
+from barnabas.server.replicas.batch_checks import INFLATED_BYTES, WALK_INLINE_BYTES, WALK_RECORDS
 from barnabas.server.schema_validation.schema_cache import SchemaCache
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from barnabas.server.config.schema_validation import SchemaRule
     from barnabas.server.context import NodeContext
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.peers import BrokerPeers
 

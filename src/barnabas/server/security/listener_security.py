@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from barnabas.ports import StreamProtocol
     from barnabas.server.config.broker import BrokerConfig
     from barnabas.server.context import NodeContext
+    from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.internode import Connector
-    from barnabas.server.network.connection import Connection
 
 log = logging.getLogger("barnabas.server")
 

@@ -17,7 +17,7 @@ from barnabas.wire.errors import ErrorCode
 if TYPE_CHECKING:
     from barnabas.ports import Timer
     from barnabas.security.sasl import ServerExchange
-    from barnabas.server.network.connection import Connection
+    from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.security.listener_security import ListenerSecurity
 
 #: From the accept to the end of the login.
@@ -80,7 +80,7 @@ class Session:
         else:
             self._admit(user)
 
-    def intercept(self, frame: bytearray) -> bool:
+    def intercept(self, frame: bytes | bytearray) -> bool:
         """A frame has arrived before the login is over; true if it is dealt with."""
         self._requests += 1
         if self._requests > MAX_LOGIN_REQUESTS:

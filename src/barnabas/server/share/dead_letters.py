@@ -18,7 +18,8 @@ from barnabas.records.builder import NewRecord, build_batch, cuts
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.record import Record, read_records
 from barnabas.server.metadata.image.configs import TOPIC
-from barnabas.server.replicas.append import INFLATED_BYTES, append_own
+from barnabas.server.replicas.append import append_own
+from barnabas.server.replicas.batch_checks import INFLATED_BYTES
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.create_topics_request import (
     CreatableTopic,
@@ -36,8 +37,8 @@ from barnabas.wire.messages.produce_response import ProduceResponse
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.controller.channel import ControllerChannel
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.metadata.image.topics import Topic
-    from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.share.partition import Acquired, SharePartition

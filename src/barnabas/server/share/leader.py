@@ -43,8 +43,8 @@ if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.coordinators.share.apis import R, StateApi
     from barnabas.server.coordinators.share.shard import ShareKey
-    from barnabas.server.replicas.fetch_sessions import PartitionKey
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.fetch_sessions import PartitionKey
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.share.dead_letters import DeadLetterWriter
     from barnabas.server.share.settings import DeliverySettings
     from barnabas.server.share.state_client import StateClient

@@ -16,8 +16,8 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 if TYPE_CHECKING:
     from barnabas.ports import Executor
     from barnabas.server.coordinators.parts import ShardLogs
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.log.txn_index import AbortedTxn
-    from barnabas.server.replicas.partition import HostedPartition
     from barnabas.server.tiers.service import TieredStorage
 
 

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
     from barnabas.server.config.broker import BrokerConfig
     from barnabas.server.context import NodeContext
-    from barnabas.server.network.connection import Connection
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.network.connection import Connection
+    from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.share.dead_letters import DeadLetterWriter
     from barnabas.server.share.reading import LogReader
     from barnabas.server.share.state_client import StateClient

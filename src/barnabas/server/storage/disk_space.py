@@ -1,6 +1,6 @@
 """`DiskSpace`: measures the volumes of the log directories, and logs when one fills up.
 
-`server/log/volume.py` says what is refused when. Another process can fill a volume whatever this node
+`server/datapath/log/volume.py` says what is refused when. Another process can fill a volume whatever this node
 refuses, so a volume that runs low gets a ballast file. It is deleted when the reserve is half used
 and at each start, which leaves the node enough to start and to delete topics.
 """
@@ -13,8 +13,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from barnabas.ports import Clock, Executor, Timer
+from barnabas.server.datapath.log.volume import reserve_bytes
 from barnabas.server.log.directory import LogDirectory
-from barnabas.server.log.volume import reserve_bytes
 
 log = logging.getLogger("barnabas.server")
 

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from copy import deepcopy
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
 from barnabas.server.log.damage import Damage, SegmentCheck
 from barnabas.server.log.errors import LogDamaged
 
 if TYPE_CHECKING:
-    from barnabas.server.log.log import Log
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.log.manager import LogManager
     from barnabas.server.log.segment import Segment
 

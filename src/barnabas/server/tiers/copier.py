@@ -17,9 +17,9 @@ from barnabas.ports import Disk, ObjectStore
 from barnabas.records.batch import BatchHeader
 from barnabas.records.stored_segment import VERSION, DamagedObject
 from barnabas.server.context import NodeContext
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
 from barnabas.server.log.scan import headers
 from barnabas.server.metadata.features import REPORTS_LOG_ENDS
 from barnabas.server.quotas.replication import Throttle

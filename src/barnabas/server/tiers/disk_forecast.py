@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from barnabas.server.datapath.log.volume import COST
 from barnabas.server.log.checked_clock import duration
 from barnabas.server.log.directory import LogDirectory
-from barnabas.server.log.volume import COST
 
 WINDOW_MS: Final = 600_000
 

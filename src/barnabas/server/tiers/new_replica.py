@@ -5,8 +5,8 @@ from __future__ import annotations
 from barnabas.ports import ObjectStore
 from barnabas.records.batch import iter_batches
 from barnabas.records.stored_segment import DamagedObject
+from barnabas.server.datapath.state.producer_entry import encode_snapshot
 from barnabas.server.log.producer_log import track_batch
-from barnabas.server.log.state.producer_entry import encode_snapshot
 from barnabas.server.log.tier_state import RemotePart, TierState
 from barnabas.server.tiers import objects
 from barnabas.server.tiers.layout import RemoteSegment, parse_listing

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from barnabas.ports import ObjectStore
-from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.tiers.lanes import Lanes
 from barnabas.server.tiers.layout import (
     Listing,

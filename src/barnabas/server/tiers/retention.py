@@ -12,9 +12,9 @@ from dataclasses import replace
 from functools import partial
 
 from barnabas.server.context import NodeContext
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.checked_clock import CheckedClock
-from barnabas.server.log.log import Log
 from barnabas.server.log.retention import count_due, raise_log_start
 from barnabas.server.log.tier_state import TierState, write_tier_state
 from barnabas.server.replicas.replica_manager import ReplicaManager

@@ -22,11 +22,11 @@ from barnabas.server.config import remote as remote_configs
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.config.values import ConfigError
 from barnabas.server.context import NodeContext
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.log.checked_clock import duration
-from barnabas.server.log.log import Log
 from barnabas.server.log.tier_state import RemotePart
 from barnabas.server.log.timestamps import TimestampOffset
-from barnabas.server.replicas.partition import HostedPartition
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.storage.ownership import Ownership
 from barnabas.server.tiers import layout, search

@@ -21,19 +21,19 @@ from barnabas.records.stored_segment import (
     StoredSegment,
     encode_segment,
 )
-from barnabas.server.log import names
-from barnabas.server.log.checkpoints import read_file
-from barnabas.server.log.damage import SegmentCheck
-from barnabas.server.log.errors import LogDamaged
-from barnabas.server.log.log import Log
-from barnabas.server.log.producer_log import track_batch
-from barnabas.server.log.state.epochs import LeaderEpochs
-from barnabas.server.log.state.producer_entry import (
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.epochs import LeaderEpochs
+from barnabas.server.datapath.state.producer_entry import (
     CorruptSnapshot,
     decode_snapshot,
     encode_snapshot,
 )
-from barnabas.server.log.state.producers import ProducerStates
+from barnabas.server.datapath.state.producers import ProducerStates
+from barnabas.server.log import names
+from barnabas.server.log.checkpoints import read_file
+from barnabas.server.log.damage import SegmentCheck
+from barnabas.server.log.errors import LogDamaged
+from barnabas.server.log.producer_log import track_batch
 from barnabas.server.log.txn_index import AbortedTxn
 from barnabas.server.tiers.layout import (
     INDEX,

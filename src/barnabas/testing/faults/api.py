@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from barnabas.server.controller.topics import INTERNAL_TOPICS
+from barnabas.server.datapath.network.request import Entry, Payload, Request
 from barnabas.server.handlers.common.dispatch import lazy_entry
-from barnabas.server.requests.request import Entry, Payload, Request
 from barnabas.server.requests.responses import encode_response
 from barnabas.testing.faults.late import answer_later
 from barnabas.testing.faults.refusals import can_refuse, refusal
@@ -275,6 +275,6 @@ def _drop(fault: _Fault, entry: Entry, request: Request) -> Payload:
 def _rebind_sessions(broker: Broker) -> None:
     """Make fetch sessions resolve their partitions again."""
     for session in [*broker.sessions, *broker.sessions.kept]:
-        for key in list(session.partitions):
-            session.bind(key, None)
-            session.notify(key)
+        for partition in list(session.partitions.values()):
+            partition.bind(None)
+            session.notify(partition)

@@ -19,7 +19,7 @@ from barnabas.testing.faults.views import View
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
-    from barnabas.server.network.connection import Connection
+    from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.network.listener import ListenerContext
     from barnabas.server.node import Node
 

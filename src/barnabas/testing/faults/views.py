@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
-from barnabas.server.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.replicas.partition_table import Found, Partitions
 from barnabas.wire.errors import ErrorCode
 
@@ -38,6 +38,8 @@ class _RefusingPartitions:
     def __init__(self, partitions: Partitions, refuse: Refuse) -> None:
         self._partitions = partitions
         self._refuse = refuse
+        #: Empty, so that every lookup goes through `get`.
+        self.by_topic: dict[str, dict[int, HostedPartition]] = {}
 
     def get(self, topic: str, index: int) -> Found:
         """See `Partitions.get`."""

@@ -49,6 +49,10 @@ class SimClock:
         """Nanoseconds since the same start, as fine as virtual time is."""
         return self._start_ms * 1_000_000 + self._loop.now_us * 1000
 
+    def wall_ns(self) -> int:
+        """Nanoseconds since the epoch."""
+        return (EPOCH_US + self._loop.now_us) * 1000 + self.skew_ms * 1_000_000
+
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> asyncio.TimerHandle:
         """Run `callback` after `delay_ms` of virtual time."""
         return self._loop.call_later_us(max(0, delay_ms) * 1000, callback)

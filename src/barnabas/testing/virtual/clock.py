@@ -121,6 +121,7 @@ class LoopClock:
         self.changes = 0
         """Counts what came, went or was timed on this loop."""
         self.monotonic_ns = shared.now_ns
+        self.wall_ns = shared.wall_ns
         self._time = shared
         self._numbers = count()
         self._heap: list[tuple[int, int, VirtualTimer]] = []

@@ -214,7 +214,7 @@ TRANSACTION_FOLDERS: Final = {
     PARTS: "tests/server/coordinators/transactions",
     END: "tests/server/coordinators/transactions",
     LOG: "tests/server/coordinators/transactions",
-    PRODUCERS: "tests/server/log/state",
+    PRODUCERS: "tests/server/datapath/state",
     NODE: "tests/server/coordinators/transactions",
     OFFSETS: "tests/server/coordinators/transactions",
     MODEL: "tests/server/coordinators/transactions",

@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable
 from typing import NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 from barnabas.server.coordinators.core.framing import AnyRecord, CoordinatorRecord
-from barnabas.server.log.state.producer_entry import Verification
+from barnabas.server.datapath.state.producer_entry import Verification
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 

@@ -10,7 +10,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.messages.delete_acls_request import DeleteAclsFilter
     from barnabas.wire.messages.describe_acls_request import DescribeAclsRequest
 

@@ -13,8 +13,8 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from barnabas.server.datapath.network.request import API_VERSIONS, Entry, Payload, Request
 from barnabas.server.handlers import DECODED, DEFERRED, GATED, PARTLY_FORWARDED, RAW, REPEATED
-from barnabas.server.requests.request import API_VERSIONS, Entry, Payload, Request
 from barnabas.server.requests.responses import (
     begin_writing,
     charge,

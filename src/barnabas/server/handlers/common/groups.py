@@ -9,7 +9,7 @@ from barnabas.server.metadata.features import GROUP_VERSION
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def context_of(broker: Broker, request: Request) -> RequestContext:

@@ -22,7 +22,7 @@ from barnabas.wire.messages.fetch_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 WHOLE_FROM: Final = 7
 FLEXIBLE_FROM: Final = 12

@@ -13,7 +13,7 @@ from barnabas.wire.message import Message
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def quorum_of(broker: Broker, request: Request, operation: Operation) -> MetadataLog:

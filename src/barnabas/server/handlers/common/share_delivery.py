@@ -24,7 +24,7 @@ from barnabas.wire.private_tags import UNSEEN_RECORDS, find_tag
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker, NodeAddress
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.messages.share_acknowledge_request import ShareAcknowledgeRequest
     from barnabas.wire.messages.share_fetch_request import ShareFetchRequest
 

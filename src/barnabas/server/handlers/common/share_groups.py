@@ -10,7 +10,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 if TYPE_CHECKING:
     from barnabas.security.operations import Operation
     from barnabas.server.broker import Broker
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
 
 
 def check_group(broker: Broker, request: Request, operation: Operation, group_id: str) -> None:

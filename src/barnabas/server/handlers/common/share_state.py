@@ -14,7 +14,7 @@ from barnabas.wire.errors import ErrorCode
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.share.apis import R, StateApi
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.message import Message
 
 

@@ -16,7 +16,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.config.broker import BrokerConfig
-    from barnabas.server.requests.request import Request
+    from barnabas.server.datapath.network.request import Request
     from barnabas.wire.message import Message
 
 

@@ -8,20 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from barnabas.ports import Buffer
-from barnabas.records.batch import (
-    ATTRIBUTES_OFFSET,
-    HEADER_SIZE,
-    MAGIC,
-    MAGIC_OFFSET,
-    TRANSACTIONAL_BIT,
-    read_header,
-)
 from barnabas.server.controller.internal_topics import TRANSACTION_STATE
 from barnabas.server.coordinators.core.placement import partition_for
 from barnabas.server.coordinators.transactions.partitions import places_of
+from barnabas.server.datapath.handlers.delayed_produce import ADDS_FROM, DelayedProduce
 from barnabas.server.metadata.image.partition import NO_LEADER
-from barnabas.server.replicas.append import Appended, InTransaction
+from barnabas.server.replicas.append import Appended
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_partitions_to_txn_request import (
     AddPartitionsToTxnTopic,
@@ -32,12 +24,10 @@ from barnabas.wire.messages.add_partitions_to_txn_response import AddPartitionsT
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.markers import Place
-    from barnabas.server.handlers.common.delayed_produce import DelayedProduce
-    from barnabas.server.replicas.partition import HostedPartition
+    from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 
-#: Produce from which a client knows TRANSACTION_ABORTABLE, and from which partitions are added.
+#: Produce from which a client knows TRANSACTION_ABORTABLE.
 ABORTABLE_FROM: Final = 11
-ADDS_FROM: Final = 12
 
 #: transaction.version that the requests of brokers speak for.
 _BROKERS_VERSION: Final = 2
@@ -66,18 +56,6 @@ class Producer(NamedTuple):
     transactional_id: str
     producer_id: int
     producer_epoch: int
-
-
-def has_transaction(batches: Iterable[Buffer]) -> bool:
-    """Whether one of the batches says that it is part of a transaction."""
-    for batch in batches:
-        if (
-            len(batch) >= HEADER_SIZE
-            and batch[ATTRIBUTES_OFFSET + 1] & TRANSACTIONAL_BIT
-            and batch[MAGIC_OFFSET] == MAGIC
-        ):
-            return True
-    return False
 
 
 async def ask_coordinator(
@@ -148,87 +126,45 @@ def _client_error(error: ErrorCode, abortable: bool) -> ErrorCode:
     return error
 
 
-class ProducedTransaction:
-    """The transaction of one Produce request."""
+async def verify_transaction(broker: Broker, produce: DelayedProduce) -> None:
+    """Ask the coordinator about the partitions at which the request's transaction is not open yet, if
+    it has one. What may not be written to is refused.
 
-    def __init__(self, broker: Broker, produce: DelayedProduce) -> None:
-        self._broker = broker
-        self._produce = produce
-        self._adds = produce.request.api_version >= ADDS_FROM
-        self._headers = {
-            row: header
-            for row, batch in enumerate(produce.batches)
-            if has_transaction([batch]) and (header := read_header(batch)).producer_id >= 0
-        }
-
-    def begin(self) -> dict[int, HostedPartition]:
-        """Guard all partitions that are open here. Returns the rows to ask the coordinator about."""
-        produce, broker = self._produce, self._broker
-        if len({(each.producer_id, each.producer_epoch) for each in self._headers.values()}) > 1:
-            produce.refuse_all(ErrorCode.INVALID_PRODUCER_ID_MAPPING)
-        verified = broker.config.get_bool("transaction.partition.verification.enable")
-        now_ms = broker.checked_clock.wall_ms()
-        asked: dict[int, HostedPartition] = {}
-        for row, header in self._headers.items():
-            hosted, code, guard = produce.hosted[row], 0, None
-            if hosted is None:
-                continue
-            if self._adds or verified:
-                code, guard = hosted.log.producers.start_verification(
-                    header.producer_id,
-                    header.base_sequence,
-                    header.producer_epoch,
-                    self._adds,
-                    now_ms,
-                )
-            produce.within[row] = InTransaction(guard, verified)
-            if code:
-                produce.refuse(row, hosted.index, Appended(ErrorCode(code), early=True))
-            elif guard is not None:
-                asked[row] = hosted
-        return asked
-
-    async def verify(self) -> None:
-        """Ask the coordinator; what may not be written to is refused.
-
-        While the previous transaction is ending, a producer that adds partitions by writing is held
-        briefly, which saves it a retry.
-        """
-        config, clock = self._broker.config, self._broker.clock
-        patience_ms = min(
-            config.get_int("add.partitions.to.txn.retry.backoff.max.ms"),
-            config.get_int("request.timeout.ms"),
+    While the previous transaction is ending, a producer that adds partitions by writing is held
+    briefly, which saves it a retry.
+    """
+    config, clock, version = broker.config, broker.clock, produce.request.api_version
+    patience_ms = min(
+        config.get_int("add.partitions.to.txn.retry.backoff.max.ms"),
+        config.get_int("request.timeout.ms"),
+    )
+    until_ms, adds = clock.monotonic_ms() + patience_ms, version >= ADDS_FROM
+    while asked := produce.begin_transaction():
+        name = produce.produced.transactional_id or ""
+        producer = Producer(name, asked[0].producer_id, asked[0].producer_epoch)
+        places = {each: (each.hosted.topic, each.index) for each in asked if each.hosted}
+        errors = await ask_coordinator(
+            broker, producer, places.values(), add=adds, abortable=version >= ABORTABLE_FROM
         )
-        until_ms = clock.monotonic_ms() + patience_ms
-        while asked := self.begin():
-            errors = await self._ask(asked)
-            busy = ErrorCode.CONCURRENT_TRANSACTIONS in errors.values()
-            if busy and self._adds and clock.monotonic_ms() < until_ms:
-                await clock.sleep(config.get_int("add.partitions.to.txn.retry.backoff.ms"))
-                continue
-            for row, hosted in asked.items():
-                if error := errors[hosted.topic, hosted.index]:
-                    self._refuse(row, hosted, error)
-            return
+        busy = ErrorCode.CONCURRENT_TRANSACTIONS in errors.values()
+        if busy and adds and clock.monotonic_ms() < until_ms:
+            await clock.sleep(config.get_int("add.partitions.to.txn.retry.backoff.ms"))
+            continue
+        for batch, place in places.items():
+            if error := errors[place]:
+                _refuse(broker, produce, batch, error, adds=adds)
+        return
 
-    async def _ask(self, asked: dict[int, HostedPartition]) -> dict[Place, ErrorCode]:
-        produce, header = self._produce, self._headers[next(iter(asked))]
-        producer = Producer(
-            produce.transactional_id or "", header.producer_id, header.producer_epoch
-        )
-        places = [(hosted.topic, hosted.index) for hosted in asked.values()]
-        abortable = produce.request.api_version >= ABORTABLE_FROM
-        return await ask_coordinator(
-            self._broker, producer, places, add=self._adds, abortable=abortable
-        )
 
-    def _refuse(self, row: int, hosted: HostedPartition, error: ErrorCode) -> None:
-        message = None
-        if is_forged(self._broker, error):
-            hosted.log.producers.forget_verification(self._headers[row].producer_id)
-        if error in _NOT_NOW or (error is ErrorCode.CONCURRENT_TRANSACTIONS and not self._adds):
-            message = f"The transaction can't be verified at the moment: {error.name}."
-            error = ErrorCode.NOT_ENOUGH_REPLICAS
-        elif error is ErrorCode.INVALID_TXN_STATE:
-            message = "The partition is not in the transaction."
-        self._produce.refuse(row, hosted.index, Appended(error, message=message, early=True))
+def _refuse(
+    broker: Broker, produce: DelayedProduce, batch: ProducedBatch, error: ErrorCode, *, adds: bool
+) -> None:
+    message = None
+    if batch.hosted is not None and is_forged(broker, error):
+        batch.hosted.log.producers.forget_verification(batch.producer_id)
+    if error in _NOT_NOW or (error is ErrorCode.CONCURRENT_TRANSACTIONS and not adds):
+        message = f"The transaction can't be verified at the moment: {error.name}."
+        error = ErrorCode.NOT_ENOUGH_REPLICAS
+    elif error is ErrorCode.INVALID_TXN_STATE:
+        message = "The partition is not in the transaction."
+    produce.refuse(batch, Appended(error, message=message, early=True))

@@ -11,15 +11,15 @@ from functools import partial
 from typing import NamedTuple
 
 from barnabas.ports import Bench, Timer, WorkerLost
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.access import Work
 from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning import selection
 from barnabas.server.log.cleaning.log_state import facts_of, plan_of
 from barnabas.server.log.cleaning.plan import CleanedGroup, Plan, Summary
 from barnabas.server.log.cleaning.stats import CleanerStats
 from barnabas.server.log.cleaning.swap import Swap, discard
-from barnabas.server.log.log import Log
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
 

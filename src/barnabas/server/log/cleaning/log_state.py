@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from barnabas.server.config.log_config import MAX_LONG
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.cleaning.plan import LastRecord, Plan, Source
 from barnabas.server.log.cleaning.selection import Candidate, LogState, SegmentState, first_dirty
-from barnabas.server.log.log import Log
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import Segment, load_first_timestamp, load_max_timestamp
 

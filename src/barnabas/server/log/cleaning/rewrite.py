@@ -5,9 +5,9 @@ from __future__ import annotations
 from barnabas.ports import Buffer
 from barnabas.records.batch import APPEND_TIME_BIT, HEADER_SIZE, BatchHeader, crc_valid, read_header
 from barnabas.records.builder import build_batch, rebuild_batch, recode_batch
-from barnabas.records.compression import decompress
 from barnabas.records.control import parse_control_key
 from barnabas.records.errors import CorruptRecord
+from barnabas.records.kernels.inflating import decompress
 from barnabas.records.keys import KeyColumns, read_keys
 from barnabas.records.legacy import LegacyMessage, message_crc_valid, unwrap
 from barnabas.records.record import Record, read_records

@@ -21,9 +21,9 @@ group, and is right.
 from __future__ import annotations
 
 from barnabas.ports import Disk
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.cleaning.plan import CleanedGroup
-from barnabas.server.log.log import Log
 from barnabas.server.log.producer_log import snapshot_path
 from barnabas.server.log.segment import UNKNOWN, Segment
 

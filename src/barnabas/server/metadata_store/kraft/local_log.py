@@ -10,11 +10,11 @@ from collections.abc import Callable
 
 from barnabas.ports import Buffer, Executor, Ports, Timer
 from barnabas.records.batch import BatchHeader
-from barnabas.server.log.access import Work
+from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.flush import Flush, settle_together
 from barnabas.server.log.truncation import restart_at, truncate_to
-from barnabas.server.log.writer import LogWriter
 from barnabas.server.metadata_store.kraft.membership import Membership
 from barnabas.server.metadata_store.kraft.metadata_files import (
     BOOTSTRAP_SNAPSHOT,

@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from barnabas.ports import Buffer, Disk, File, Ports
 from barnabas.records.batch import BatchHeader, crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
+from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.state.epochs import NO_EPOCH
 from barnabas.server.log.checkpoints import encode_partition_metadata, read_file, replace_file
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.files import FilePool
-from barnabas.server.log.log import Log
 from barnabas.server.log.names import LOG, PARTITION_METADATA
 from barnabas.server.log.recovery import open_log
 from barnabas.server.log.segment import Segment
-from barnabas.server.log.state.epochs import NO_EPOCH
 from barnabas.server.metadata.delta import MetadataDelta
 from barnabas.server.metadata.errors import MetadataError
 from barnabas.server.metadata.image import MetadataImage, Provenance

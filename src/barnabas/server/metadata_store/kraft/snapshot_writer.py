@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 
 from barnabas.ports import Ports
+from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.log.flush import Flush, settle_together
 from barnabas.server.log.retention import Deletion, delete_old_segments
-from barnabas.server.log.writer import LogWriter
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.snapshot import write_snapshot
 from barnabas.server.metadata_store.kraft.metadata_files import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from barnabas.metrics.prometheus import counter, gauge, head, text
+from barnabas.server.datapath.replicas.topic_counters import TopicTable
 from barnabas.server.replicas.replication import Replication
-from barnabas.server.replicas.topic_counters import TopicTable
 
 
 def replication(state: Replication, topics: TopicTable) -> Iterator[str]:

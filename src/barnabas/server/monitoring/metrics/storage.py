@@ -8,8 +8,8 @@ from typing import Final
 
 from barnabas.metrics.prometheus import MS, counter, gauge, head, summary, text
 from barnabas.ports import Executor
+from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.cleaning.cleaner import LogCleaner
-from barnabas.server.log.log import Log
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.sizes import known_size
 

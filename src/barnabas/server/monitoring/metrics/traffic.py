@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from barnabas.metrics.prometheus import MS, gauge, head, summary, text
+from barnabas.server.datapath.network.memory_budget import MemoryBudget
+from barnabas.server.datapath.network.request_times import ApiTimes, RequestRecorder
+from barnabas.server.datapath.replicas.fetch_sessions import FetchSessionCache
+from barnabas.server.datapath.replicas.topic_counters import TopicCounters, TopicTable
 from barnabas.server.monitoring.loop_watch import LoopWatch
 from barnabas.server.network.listener import ListenerContext
-from barnabas.server.network.memory_budget import MemoryBudget
-from barnabas.server.replicas.fetch_sessions import FetchSessionCache
-from barnabas.server.replicas.topic_counters import TopicCounters, TopicTable
-from barnabas.server.requests.request_times import ApiTimes, RequestRecorder
 from barnabas.wire.apis import API
 
 PRODUCE, FETCH, JOIN_GROUP = 0, 1, 11

@@ -1,0 +1,201 @@
+"""Inflates the records of a batch, within a bound on bytes and steps, whatever the data claims.
+
+What is accepted is what Kafka's readers accept for magic 2: gzip with several members, snappy in
+xerial's framing or bare, the first lz4 frame with independent blocks, zstd with several frames.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable
+from io import BytesIO
+from struct import Struct
+from typing import Final, TypeAlias, final
+
+import cramjam
+
+from barnabas.records.errors import CorruptRecord, InflateLimit
+from barnabas.records.gil import let_other_threads_run
+from barnabas.records.kernels.frames import lz4_extent, zstd_extent
+from barnabas.wire.primitives import Buffer
+
+Inflate: TypeAlias = Callable[[Buffer, memoryview], int]
+
+# The values of `compression.Codec`.
+_GZIP: Final = 1
+_SNAPPY: Final = 2
+_LZ4: Final = 3
+ZSTD: Final = 4
+
+GZIP_CHUNK: Final = 16 * 1024
+"""Input per step: bounds what each step copies of the rest that it did not use."""
+
+GZIP_STEP: Final = 256 * 1024
+"""Output per step."""
+
+GROWN_BYTES: Final = 1024 * 1024
+"""Past this size the output buffer jumps to `ROOM_BYTES`, within the limit: copying megabytes repeatedly as
+they grow takes milliseconds, in which no other thread runs Python."""
+
+ROOM_BYTES: Final = 16 * 1024 * 1024
+
+XERIAL_MAGIC: Final[bytes] = b"\x82SNAPPY\x00"
+XERIAL_HEADER_SIZE: Final = 16
+SNAPPY_MAX_RATIO: Final = 32
+"""No snappy element turns a byte into more than 64 / 3 bytes."""
+
+GZIP_WINDOW: Final = 31
+_GZIP_MAGIC: Final[bytes] = b"\x1f\x8b\x08"
+_INT: Final = Struct(">i")
+
+
+def decompress(codec: int, data: Buffer, limit: int) -> bytes:
+    """Decompress `data` to at most `limit` bytes.
+
+    Raises `InflateLimit` when there would be more, `CorruptRecord` for damage or a codec above 4.
+    Memory: the result alone, with zstd as much again for its window.
+    """
+    if not codec:
+        if len(data) > limit:
+            raise InflateLimit(f"{len(data)} bytes of records, {limit} allowed")
+        return bytes(data)
+    view = memoryview(data).cast("B")
+    if codec == _GZIP:
+        return _gzip_decompress(view, limit)
+    if codec == _SNAPPY:
+        return _snappy_decompress(view, limit)
+    if codec == _LZ4:
+        end, bound = lz4_extent(view)
+        return _inflate_frames("lz4", cramjam.lz4.decompress_into, view[:end], bound, limit)
+    if codec == ZSTD:
+        frames, bound = zstd_extent(view, limit)
+        return _inflate_frames("zstd", cramjam.zstd.decompress_into, frames, bound, limit)
+    raise CorruptRecord(f"unknown compression codec {codec}")
+
+
+@final
+class _Inflated:
+    """What comes out of a stream step by step, at most `limit` bytes."""
+
+    __slots__ = ("_out", "limit", "size")
+
+    def __init__(self, limit: int) -> None:
+        self._out = BytesIO()
+        self.limit = limit
+        self.size = 0
+
+    def add(self, part: Buffer) -> None:
+        """Append `part`."""
+        size = self.size + len(part)
+        if self.size <= GROWN_BYTES < size:
+            wide = BytesIO(bytes(max(min(self.limit, ROOM_BYTES), size)))
+            wide.write(self._out.getbuffer())
+            self._out = wide
+        self._out.write(part)
+        self.size = size
+
+    def value(self) -> bytes:
+        """All bytes added so far."""
+        self._out.truncate()
+        return self._out.getvalue()
+
+
+def _gzip_decompress(data: memoryview, limit: int) -> bytes:
+    """Several members are one stream; other trailing bytes are ignored, as in Java."""
+    out = _Inflated(limit)
+    pos = _gzip_member(data, 0, out)
+    while data[pos : pos + len(_GZIP_MAGIC)] == _GZIP_MAGIC:
+        let_other_threads_run()
+        pos = _gzip_member(data, pos, out)
+    return out.value()
+
+
+def _gzip_member(data: memoryview, pos: int, out: _Inflated) -> int:
+    """Append what the member at `pos` holds to `out`; the position behind."""
+    stream = zlib.decompressobj(GZIP_WINDOW)
+    while not stream.eof:
+        chunk = data[pos : pos + GZIP_CHUNK]
+        if not chunk:
+            raise CorruptRecord("gzip: cut off")
+        try:
+            part = stream.decompress(chunk, min(GZIP_STEP, out.limit - out.size + 1))
+        except zlib.error as error:
+            raise CorruptRecord(f"gzip: {error}") from None
+        if out.size + len(part) > out.limit:
+            raise InflateLimit(f"gzip: more than {out.limit} bytes")
+        out.add(part)
+        # (At the end both may hold the rest, when the last step was filled to the byte.)
+        pos += len(chunk) - len(stream.unused_data if stream.eof else stream.unconsumed_tail)
+    return pos
+
+
+def _snappy_decompress(data: memoryview, limit: int) -> bytes:
+    if data[: len(XERIAL_MAGIC)] != XERIAL_MAGIC or len(data) < XERIAL_HEADER_SIZE:
+        return _snappy_block(data, limit)
+    out = _Inflated(limit)
+    pos = 0
+    while len(data) - pos >= 4:
+        if data[pos : pos + 4] == XERIAL_MAGIC[:4]:
+            # Streams may be strung together; each has a header of its own.
+            if len(data) - pos < XERIAL_HEADER_SIZE:
+                raise CorruptRecord("snappy: header cut off")
+            if data[pos : pos + len(XERIAL_MAGIC)] != XERIAL_MAGIC:
+                break  # snappy-java takes it for the end
+            if pos:
+                let_other_threads_run()
+            pos += XERIAL_HEADER_SIZE
+            continue
+        size = _INT.unpack_from(data, pos)[0]
+        pos += 4
+        if not 0 <= size <= len(data) - pos:
+            raise CorruptRecord(f"snappy: block of {size} bytes, {len(data) - pos} left")
+        out.add(_snappy_block(data[pos : pos + size], limit - out.size))
+        pos += size
+        if pos < len(data):
+            let_other_threads_run()
+    return out.value()
+
+
+def _snappy_block(data: memoryview, limit: int) -> bytes:
+    try:
+        claimed = cramjam.snappy.decompress_raw_len(data)
+        if claimed > limit:
+            raise InflateLimit(f"snappy: {claimed} bytes, {limit} allowed")
+        if claimed > len(data) * SNAPPY_MAX_RATIO:
+            raise CorruptRecord(f"snappy: {len(data)} bytes claim to become {claimed}")
+        if claimed == 0 and bytes(data[:2]) != b"\x00":
+            raise CorruptRecord("snappy: broken empty block")
+        return _fill(cramjam.snappy.decompress_raw_into, data, claimed)
+    except cramjam.DecompressionError as error:
+        raise CorruptRecord(f"snappy: {error}") from None
+
+
+def _inflate_frames(name: str, inflate: Inflate, data: Buffer, bound: int, limit: int) -> bytes:
+    """Only a full output is `InflateLimit`: a node may store a batch that is too large to check."""
+    try:
+        return _fill(inflate, data, min(limit, bound))
+    except cramjam.DecompressionError as error:
+        if bound > limit and str(error) in _output_full_messages():
+            raise InflateLimit(f"{name}: more than {limit} bytes") from None
+        raise CorruptRecord(f"{name}: {error}") from None
+
+
+def _output_full_messages() -> list[str]:
+    """What the installed cramjam says when the output is full. It has one type for all errors."""
+    messages: list[str] = []
+    for codec in (cramjam.lz4, cramjam.zstd):
+        try:
+            codec.decompress_into(codec.compress(bytes(2)), bytearray(1))
+        except cramjam.DecompressionError as error:
+            messages.append(str(error))
+    return messages
+
+
+def _fill(inflate: Inflate, data: Buffer, capacity: int) -> bytes:
+    """What `inflate` puts into `capacity` bytes, without a copy: the result may be tens of megabytes."""
+    out = BytesIO(bytes(capacity))
+    view = out.getbuffer()
+    size = inflate(data, view)
+    view.release()
+    out.truncate(size)
+    return out.getvalue()

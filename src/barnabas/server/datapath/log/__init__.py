@@ -1,0 +1,1 @@
+"""The end of a log: appends in memory, the tail that readers share, and rounds to the journal."""

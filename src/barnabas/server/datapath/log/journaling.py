@@ -1,0 +1,278 @@
+"""`Journal`: writes, syncs and reuses the journal of one log directory. Used on the event loop only.
+
+Its two files take turns. While one is filled, the other is retired: its batches are written to their
+segments, and synced there if they count as durable. Then it is made void, and may be overwritten.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from errno import EDQUOT, ENOSPC
+from functools import partial
+from typing import final
+
+from barnabas.ports import Buffer, Disk, Executor, File
+from barnabas.server.datapath.log.tail import Ends, Store
+from barnabas.server.log import names
+from barnabas.server.log.files import FilePool
+from barnabas.server.log.journal import EMPTY_FRAME_BYTES, GROWTH, VOID, encode_frame, first_frame
+from barnabas.server.log.syncer import Syncer
+
+Cleared = Callable[[OSError | None], None]
+
+
+def make_files(disk: Disk, directory: str) -> None:
+    """Both files are durable before the guard is made, so a start can tell that one is missing or
+    cut short. Blocks, unless they are there. Raises `OSError`."""
+    paths = [f"{directory}/{name}" for name in names.JOURNALS]
+    if not (paths := [path for path in paths if not disk.exists(path)]):
+        return
+    try:
+        for path in paths:
+            with closing(disk.open(path, create=True)) as file:
+                file.pwritev(first_frame(), 0)
+                file.sync()
+        disk.sync_dir(directory)
+    except OSError:
+        for path in paths:
+            disk.unlink(path)
+        raise
+
+
+def _erase(file: File) -> None:
+    file.pwritev(first_frame(), 0)
+    file.sync()  # it no longer vouches for its size
+    file.truncate(EMPTY_FRAME_BYTES)
+
+
+@final
+class _JournalFile:
+    """One of the two files, and the logs that depend on it."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.generation = VOID
+        self.end = self.size = self.synced = self.synced_size = 0
+        self.growth = GROWTH
+        self.named = False
+        """The guard is durable."""
+        self.written: Ends = {}
+        self.durable: Ends = {}
+        self.retiring = False
+
+    def free(self) -> None:
+        """No log depends on it any more."""
+        self.written, self.durable, self.retiring = {}, {}, False
+        self.end = self.synced = 0
+        self.growth = GROWTH
+
+
+@final
+class Journal:
+    """Each file takes `capacity` bytes. No other job may delay those on `executor`."""
+
+    def __init__(
+        self,
+        directory: str,
+        capacity: int,
+        generation: int,
+        pool: FilePool,
+        executor: Executor,
+        syncer: Syncer,
+        store: Store,
+    ) -> None:
+        self._directory = directory
+        self._capacity = capacity
+        self._pool = pool
+        self._executor = executor
+        self._syncer = syncer
+        self._store = store
+        #: The first is being filled.
+        self._files = [_JournalFile(f"{directory}/{name}") for name in names.JOURNALS]
+        self._generation = generation
+        self._unsynced: Ends = {}
+        self._unsynced_files: dict[_JournalFile, None] = {}
+        self._busy = False
+        self._to_void: _JournalFile | None = None
+        self._to_clear: list[Cleared] = []
+        self._empty = True
+        self._error: OSError | None = None
+
+    def append(self, entries: bytes, written: Ends, durable: Ends) -> bool:
+        """Write one frame. Returns False if the journal is full. Raises `OSError`.
+
+        The logs are then written up to the offsets in `written`. After the next `sync` they are
+        durable up to those in `durable`.
+        """
+        if self._to_clear:
+            return False
+        file, other = self._files
+        nbytes = EMPTY_FRAME_BYTES + len(entries)
+        if EMPTY_FRAME_BYTES + nbytes > self._capacity:
+            return False
+        if file.end + nbytes > self._capacity:
+            if other.written:
+                return False
+            self._retire(file)
+            self._files.reverse()
+            self._generation += 1
+            file, other = self._files
+        if not file.size:
+            make_files(self._pool.disk, self._directory)
+            self._pool.disk.make_dirs(f"{self._directory}/{names.JOURNAL_GUARD}")
+        buffers = encode_frame([entries], nbytes, self._generation, other.synced, file.synced)
+        end = file.end + nbytes
+        if not file.end:
+            file.generation = self._generation
+            buffers[:0] = first_frame(file.generation, file.synced_size)
+            end += EMPTY_FRAME_BYTES
+        self._empty = False
+        if end > file.size:
+            self._grow(file, buffers, end)
+        else:
+            self._pool.get(file.path).pwritev(buffers, file.end)
+        file.end = end
+        file.written.update(written)
+        if durable:
+            file.durable.update(durable)
+            self._unsynced.update(durable)
+            self._unsynced_files[file] = None
+        return True
+
+    def _grow(self, file: _JournalFile, buffers: Sequence[Buffer], end: int) -> None:
+        """Write zeros after the frame, unless they take the last space, which a restart needs."""
+        opened = self._pool.get(file.path)
+        file.size = min(end + file.growth, self._capacity)
+        try:
+            opened.pwritev([*buffers, bytes(file.size - end)], file.end)
+        except OSError as error:
+            if error.errno not in (ENOSPC, EDQUOT):
+                raise
+            file.size, file.growth = end, 0
+            opened.truncate(end)
+            opened.pwritev(buffers, file.end)
+
+    def sync(self) -> None:
+        """Begin a sync, unless one is running: the next begins when that ends."""
+        if self._unsynced and not self._busy and self._error is None:
+            ends, self._unsynced = self._unsynced, {}
+            files, self._unsynced_files = (
+                {file: (file.end, file.size) for file in self._unsynced_files},
+                {},
+            )
+            self._run(list(files), partial(self._synced, files, ends))
+
+    def clear(self, done: Cleared) -> None:
+        """Empty the journal, so that a crash replays nothing.
+
+        Calls `done(None)` once the segments have all its batches and the files are durably empty.
+        """
+        if self._empty or self._error is not None:
+            done(self._error)
+            return
+        self._to_clear.append(done)
+        for file in self._files:
+            self._retire(file)
+        self._go_on()
+
+    def abandon(self, error: OSError) -> None:
+        """Begin no more work. The files stay as they are: they may hold the only copy."""
+        self._error = error
+        self._answer_clears()
+
+    def _synced(self, files: dict[_JournalFile, tuple[int, int]], ends: Ends) -> None:
+        for file, (end, size) in files.items():
+            file.synced = end
+            if size > file.synced_size and self._error is None:
+                file.synced_size = size
+                try:
+                    self._pool.get(file.path).pwritev(first_frame(file.generation, size), 0)
+                except OSError as error:
+                    self._syncer.fail(self._directory, error)
+        for log, offset in ends.items():
+            state = log.sync
+            state.journal_offset = offset
+            if not state.gaps and offset > log.durable_offset and log.offline is None:
+                log.durable_offset = offset
+                if log.on_progress is not None:
+                    log.on_progress()
+
+    def _retire(self, file: _JournalFile) -> None:
+        def retired() -> None:
+            if file.durable and not self._to_clear:
+                self._to_void = file  # else it would look damaged when it is partly overwritten
+            else:
+                file.free()
+            self._go_on()
+
+        if file.written and not file.retiring:
+            file.retiring = True
+            self._store(
+                file.written, partial(self._syncer.sync_all, file.durable, self._is_urgent, retired)
+            )
+
+    def _is_urgent(self) -> bool:
+        """Whether the retiring file has to be free soon."""
+        return bool(self._to_clear) or 2 * self._files[0].end > self._capacity
+
+    def _go_on(self) -> None:
+        if self._to_void is not None and not self._busy and self._error is None:
+            file, self._to_void = self._to_void, None
+            file.generation = VOID
+            self._run([file], file.free, lambda each: each.pwritev(first_frame(), 0))
+        self.sync()
+        if self._to_clear and not (self._busy or any(file.written for file in self._files)):
+            used = [file for file in self._files if file.size]
+            self._run(used, self._cleared, _erase)
+
+    def _cleared(self) -> None:
+        self._generation += 1
+        for file in self._files:
+            file.end = file.size = file.synced = file.synced_size = 0
+        self._empty = True
+        self._answer_clears()
+
+    def _answer_clears(self) -> None:
+        waiting, self._to_clear = self._to_clear, []
+        for done in waiting:
+            done(self._error)
+
+    def _run(
+        self,
+        files: list[_JournalFile],
+        then: Callable[[], None],
+        change: Callable[[File], object] | None = None,
+    ) -> None:
+        """Change and sync `files` on the executor. A failure takes the directory offline."""
+        pool, opened = self._pool, dict[str, File]()
+        new_names = False
+
+        def job() -> None:
+            for each in opened.values():
+                if change is not None:
+                    change(each)
+                each.sync()
+            if new_names:
+                pool.disk.sync_dir(self._directory)
+
+        def ended(_: None, error: BaseException | None) -> None:
+            self._busy = False
+            pool.unpin(opened)
+            if isinstance(error, OSError):
+                self._syncer.fail(self._directory, error)
+            elif error is not None:
+                raise error
+            else:
+                then()
+                self._go_on()
+
+        try:
+            for file in files:
+                opened[file.path] = pool.pin(file.path)
+                new_names, file.named = new_names or not file.named, True
+        except OSError as error:
+            ended(None, error)
+        else:
+            self._busy = True
+            self._syncer.submit(self._executor, len(files), job, ended)

@@ -1,0 +1,1 @@
+"""From bytes to requests, and from responses to bytes: frames, their order, memory and times."""

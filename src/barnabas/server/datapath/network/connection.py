@@ -1,0 +1,775 @@
+"""One accepted connection: bytes to frames, order of responses, back-pressure, traffic class.
+
+Responses leave in the order of the requests. Produce requests may overlap each other, since appends
+happen in arrival order anyway, and so may heartbeats and commits. Any other request starts only
+when those before it are answered.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+
+from librt.strings import read_i16_be, read_i32_be
+
+from barnabas.ports import Buffer, Transport
+from barnabas.security.errors import TlsFailed
+from barnabas.server.datapath.network.request import (
+    AWAITS_MEMBERS,
+    OVERLAP,
+    WHOLE_FRAME_BYTES,
+    Entry,
+    Parked,
+    Request,
+    start_of,
+)
+from barnabas.server.datapath.network.response_queue import ResponseQueue
+from barnabas.server.network.mute import Mute
+from barnabas.server.network.partial_frame import PartialFrame
+from barnabas.server.requests.limits import (
+    BACKLOG_BYTES,
+    BACKLOG_FRAMES,
+    EXPECTED_BYTES,
+    FRAME_FIRST_BYTES,
+    FRAME_TRUSTED_BYTES,
+    MEMBER_GONE_MS,
+    PENDING_BYTES,
+    PENDING_REQUESTS,
+    PLAIN_REQUEST_BYTES,
+    REQUESTS_AT_ONCE,
+    SCRATCH_TIGHT_BYTES,
+    TRICKLE_BYTES,
+)
+from barnabas.server.scheduling.scheduler import CLIENT, CONTROLLER, REPLICA
+from barnabas.wire.apis import API
+from barnabas.wire.errors import ProtocolError
+from barnabas.wire.messages.produce_request import ProduceRequest
+
+if TYPE_CHECKING:
+    from barnabas.server.authorization.principal import Principal
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
+    from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.requests.quotas import Quotas
+    from barnabas.server.security.session import Session
+
+log = logging.getLogger("barnabas.server")
+
+_SIZE: Final = Struct(">i")
+_read_size: Final = _SIZE.unpack_from
+_KEY: Final = Struct(">h")
+PRODUCE: Final = 0
+FETCH: Final = 1
+METADATA: Final = 3
+#: API keys of requests that matter only to their sender, and are dropped when it disconnects.
+DROPPED_ON_CLOSE: Final = {
+    FETCH,
+    METADATA,
+    *(api.key for api in API.values() if api.read_only),
+    *AWAITS_MEMBERS,
+}
+
+
+Frame: TypeAlias = bytes | bytearray
+"""A request with its size in front. Only a very large one stays in the bytearray that received it."""
+
+
+@final
+class Connection:
+    """The receiving side of a client socket (`ports.StreamProtocol`)."""
+
+    __slots__ = (
+        "_backlog_bytes",
+        "_closed",
+        "_context",
+        "_draining",
+        "_ended",
+        "_frame",
+        "_left",
+        "_logging_in",
+        "_max_frame",
+        "_mute",
+        "_now_ns",
+        "_paused",
+        "_pending_bytes",
+        "_pending_other",
+        "_scratch",
+        "_table",
+        "_trusted",
+        "_uncut",
+        "active_tick",
+        "backlog",
+        "client_id",
+        "header_tail",
+        "last_fetch",
+        "local",
+        "memory",
+        "on_lost",
+        "parked",
+        "peer",
+        "pending",
+        "principal",
+        "responses",
+        "session",
+        "traffic_class",
+    )
+
+    def __init__(self, context: ListenerContext) -> None:
+        self._context = context
+        self._now_ns: Callable[[], int] = context.now_ns
+        #: CLIENT, REPLICA or CONTROLLER (`promote`), and the memory of that class.
+        self.traffic_class: int = CLIENT
+        self.memory: MemoryBudget = context.budgets[CLIENT]
+        self._scratch = context.scratch
+        self.responses = ResponseQueue(context)
+        self._frame: PartialFrame | None = None
+        self._trusted = FRAME_FIRST_BYTES
+        #: Received bytes beyond the `REQUESTS_AT_ONCE` that one loop iteration starts.
+        self._uncut = bytearray()
+        self._mute: Mute | None = None
+        self._closed = False
+        self.peer: tuple[str, int] = ("", 0)
+        self.active_tick = context.tick
+        self.pending: deque[Request] = deque()
+        self._pending_bytes = 0
+        self._pending_other = False
+        self.backlog: deque[tuple[Frame, int]] = deque()
+        self._backlog_bytes = 0
+        self._draining = False
+        self._paused = False
+        self._left = False
+        self._ended = False
+        self.client_id = ""
+        self.header_tail = b""
+        self.principal = context.principal
+        #: The login, on a listener with TLS or SASL; it decides which requests are served.
+        self.session: Session | None = None
+        self._table: dict[tuple[int, int], Entry] = context.table
+        self._logging_in = False
+        self._max_frame: int = context.max_request_bytes
+        self.local = ("", 0)
+        #: A long-polling Fetch, which is abandoned when the client disconnects.
+        self.parked: Parked | None = None
+        #: `fetch_sessions.Kept`, of the last Fetch without a session.
+        self.last_fetch: Callable[[tuple[int, int] | None], Any] | None = None
+        #: Called when the socket is gone; the controller watches heartbeat connections with it.
+        self.on_lost: Callable[[], None] | None = None
+
+    @property
+    def tick(self) -> int:
+        """How many times the listener has checked its connections so far."""
+        return self._context.tick
+
+    @property
+    def listener_name(self) -> str:
+        """The listener that the client reached."""
+        return self._context.name
+
+    @property
+    def quotas(self) -> Quotas:
+        """The client's quotas."""
+        return self._context.quotas
+
+    @property
+    def on_controller(self) -> bool:
+        """Whether that is a controller listener."""
+        return self._context.controller
+
+    @property
+    def served_keys(self) -> tuple[int, ...]:
+        """The APIs that the listener serves."""
+        return self._context.served_keys
+
+    def promote(self) -> None:
+        """The peer claims to be a node: raise its traffic class if it has ClusterAction.
+
+        A connection that holds memory stays in its class; the next call tries again.
+        """
+        if self.traffic_class != CLIENT or self.held or self.pending or self.responses.holds:
+            return
+        context = self._context
+        if not self._logging_in and context.may_act_as_node(self):
+            self.traffic_class = CONTROLLER if context.controller else REPLICA
+            self.memory = context.budgets[self.traffic_class]
+            self.responses.promote(self.memory)
+
+    def restrict(self, first_login_bytes: int | None = None) -> None:
+        """Serve only the requests of a login; before the first one, only small frames."""
+        self._table = self._context.login_table
+        if first_login_bytes is not None:
+            self._logging_in = True
+            self._max_frame = first_login_bytes
+
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended."""
+        return self._closed
+
+    def admit(self, principal: Principal) -> None:
+        """The peer has logged in."""
+        self.principal = principal
+        self._table = self._context.table
+        self._logging_in = False
+        self._max_frame = self._context.max_request_bytes
+        self.header_tail = b""  # the next header decides the traffic class
+
+    def send_frame(self, data: Buffer) -> None:
+        """Send bytes of a login behind the responses that are ready."""
+        transport = self.responses.transport
+        if transport is not None and not self._closed:
+            self.responses.flush(at_once=True)
+            transport.write(_SIZE.pack(len(data)) + data)
+
+    # -- transport callbacks ---------------------------------------------------------------------
+
+    def connection_made(self, transport: Transport) -> None:
+        """A client connected."""
+        self.responses.transport = transport
+        self.peer = transport.peer
+        self.local = transport.local
+        refusal = self._context.opened(self)
+        if refusal is not None:
+            self.fail(refusal)
+            return
+        if self.session is not None:
+            self.session.begin()
+        if not self._context.serving:
+            self._wait_to_begin()
+
+    def connection_lost(self, error: BaseException | None) -> None:
+        """Drop the parked requests, except those that other clients wait for."""
+        if self.session is not None:
+            self.session.end()
+            if isinstance(error, TlsFailed):
+                log.warning("closing connection from %s:%s: %s", *self.peer[:2], error)
+        self._leave()
+        self._closed = True
+        self.responses.clear()
+        if self._left:
+            self._frame_done()  # it will never be whole
+            self._drain_backlog()
+            self._context.clock.call_later(MEMBER_GONE_MS, self._abandon_waiting)
+        else:
+            self._release_frames()
+            self.pending.clear()
+            if self.parked is not None:
+                self.parked.abandon()
+        kept, self.last_fetch = self.last_fetch, None
+        if kept is not None:
+            kept(None)
+        self._context.lost(self)
+        if self.on_lost is not None:
+            self.on_lost()
+
+    def _leave(self) -> None:
+        """Execute the requests of a disconnected client, such as with acks=0, without responding."""
+        self._end_mute()
+        if self._uncut and not self._closed:
+            self._cut_the_rest()
+        if self.backlog and not self._closed:
+            self._left = True
+            if self.parked is not None:
+                self.parked.hurry()
+
+    def _wait_to_begin(self) -> None:
+        """Hold requests behind a placeholder until the listener serves.
+
+        Pausing the transport here would have no effect, because uvloop reads at once.
+        """
+        before_all = Request(self, b"", -1, -1, 0, 0)
+        self._park(before_all)
+        self._context.when_serving.append(before_all.no_response)
+
+    def eof_received(self) -> bool:
+        """Respond to the requests received so far, then close, as Kafka does.
+
+        Fetches stop waiting for records. Returning True keeps the transport open for the responses.
+        """
+        self._ended = True
+        self.update_reading()
+        if not self._closed:
+            self._context.clock.call_later(MEMBER_GONE_MS, self._abandon_waiting)
+        return not self._closed
+
+    def _abandon_waiting(self) -> None:
+        """After the client has left, stop waiting for other group members, which would block the
+        close and the backlog. Once closed, also abandon any request in `DROPPED_ON_CLOSE`."""
+        asks = bool(self.pending) and self.pending[0].api_key in DROPPED_ON_CLOSE
+        if self._awaits_members or (self._closed and asks):
+            if self.parked is not None:
+                self.parked.abandon()
+            self.pending.clear()
+            self._pending_other = False
+            if self._closed:
+                self._drain_backlog()
+            elif self.responses.transport is not None:
+                self.responses.transport.abort()
+        elif not self._closed:
+            self._context.clock.call_later(MEMBER_GONE_MS, self._abandon_waiting)
+
+    def pause_writing(self) -> None:
+        """The client does not read: take nothing more from it."""
+        self.responses.block()
+        self.update_reading()
+
+    def resume_writing(self) -> None:
+        """The client reads again."""
+        self.responses.unblock()
+        self._drain_backlog()
+        self.update_reading()
+
+    def _release_frames(self) -> None:
+        self._frame_done()
+        self._take_uncut()
+        self.memory.used -= self._backlog_bytes
+        self.memory.unpark(self._pending_bytes)
+        self._backlog_bytes = self._pending_bytes = 0
+        self.backlog.clear()
+
+    # -- frames ----------------------------------------------------------------------------------
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        """Memory for the next bytes: the rest of the started frame, or the listener's scratch."""
+        del sizehint
+        frame = self._frame
+        if frame is None:
+            if self.memory.used > self.memory.limit:
+                return self._scratch[:SCRATCH_TIGHT_BYTES]
+            return self._scratch
+        return frame.space()
+
+    def buffer_updated(self, nbytes: int, scratch: memoryview | None = None) -> None:
+        """`nbytes` arrived in the memory that `get_buffer` gave."""
+        self.active_tick = self._context.tick
+        responses = self.responses
+        meter = responses.meter
+        if meter is not None:
+            meter.begin()
+        try:
+            if self._frame is None:
+                self._split(self._scratch if scratch is None else scratch, nbytes)
+            else:
+                self._continue(self._frame, nbytes)
+        except ProtocolError as error:
+            self.fail(str(error))
+        except Exception:
+            log.exception("closing connection from %s:%s: a bug of ours", *self.peer[:2])
+            self.close()
+        if responses.done:
+            responses.flush()
+        if meter is not None:
+            meter.end()
+
+    def _split(self, scratch: memoryview, nbytes: int) -> None:
+        """Cut whole frames (size prefix included) out of a read; keep an incomplete one.
+
+        At most `REQUESTS_AT_ONCE` are started; the rest wait for later loop iterations.
+        """
+        if self._uncut:
+            self._defer_bytes(scratch[:nbytes])
+            return
+        pos, left = 0, REQUESTS_AT_ONCE
+        while nbytes - pos >= 4:
+            size: int = _read_size(scratch, pos)[0]
+            self._check_size(size)
+            end = pos + 4 + size
+            if end > nbytes:
+                break
+            if not left:
+                self._defer_bytes(scratch[pos:nbytes])
+                return
+            left -= 1
+            self._receive(scratch[pos:end].tobytes())
+            if self._closed:
+                return
+            pos = end
+        if pos < nbytes:
+            self._keep(scratch[pos:nbytes])
+
+    def _defer_bytes(self, rest: memoryview) -> None:
+        if not self._uncut:
+            self._context.call_soon(self._resume_split)
+        self._uncut += rest
+        self.memory.used += len(rest)
+        self.update_reading()
+
+    def _take_uncut(self) -> memoryview:
+        uncut, self._uncut = self._uncut, bytearray()
+        self.memory.used -= len(uncut)
+        return memoryview(uncut)
+
+    def _cut_the_rest(self) -> None:
+        """The client is gone: move all remaining whole frames to the backlog."""
+        rest, pos = self._take_uncut(), 0
+        while len(rest) - pos >= 4 and (size := _SIZE.unpack_from(rest, pos)[0]) >= 8:
+            end = pos + 4 + size
+            if end > len(rest):
+                break
+            self._add_to_backlog(rest[pos:end].tobytes())
+            pos = end
+
+    def _resume_split(self) -> None:
+        """Start the next buffered requests, in a later iteration of the loop."""
+        uncut = self._take_uncut()
+        if uncut and not self._closed:
+            self.buffer_updated(len(uncut), uncut)
+            self.update_reading()
+
+    def _keep(self, rest: memoryview) -> None:
+        """Start a frame that has not arrived whole."""
+        frame = PartialFrame(self, self.memory, rest, self._trusted, self._context.tick)
+        self._frame = frame
+        if self._mute is not None:
+            frame.rest()
+        if frame.starved or self._mute:
+            self.update_reading()
+
+    def _frame_done(self) -> None:
+        """The started frame is whole, or will never be."""
+        frame, self._frame = self._frame, None
+        if frame is not None:
+            frame.release()
+
+    def _expect(self, frame: PartialFrame, n: int) -> None:
+        """Ask the transport not to wake this connection for fewer than `n` bytes."""
+        transport = self.responses.transport
+        if frame.expected != n and transport is not None:
+            frame.expected = n
+            transport.expect(n)
+
+    def _continue(self, frame: PartialFrame, nbytes: int) -> None:
+        """More of a started frame arrived."""
+        frame.filled = filled = frame.filled + nbytes
+        if filled < 4:
+            self._expect(frame, 4 - filled)
+            return
+        size = frame.size
+        self._check_size(size)
+        data = frame.data
+        if filled < 4 + size:
+            trickles = nbytes < TRICKLE_BYTES
+            self._expect(frame, min(4 + size - filled, EXPECTED_BYTES) if trickles else 1)
+            if filled == len(data):
+                if size > PLAIN_REQUEST_BYTES:
+                    self._check_kind(frame)
+                frame.extend()
+                if frame.starved:
+                    self.update_reading()
+            return
+        self._expect(frame, 1)
+        self._frame_done()
+        self._trusted = min(max(self._trusted, size), FRAME_TRUSTED_BYTES)
+        if filled == 4 + size == len(data):
+            self._receive(bytes(data) if filled <= WHOLE_FRAME_BYTES else data)
+        else:
+            # The size was unknown when the buffer was made: it may hold the next frames too.
+            self._split(memoryview(data), filled)
+
+    def _check_kind(self, frame: PartialFrame) -> None:
+        """Only a Produce may be this large. Every such frame grows, and so passes this check."""
+        (key,) = _KEY.unpack_from(frame.data, 4)
+        if key != ProduceRequest.API_KEY:
+            raise ProtocolError(
+                f"request of {frame.size} bytes without records (API key {key}); "
+                f"{PLAIN_REQUEST_BYTES} are accepted"
+            )
+
+    def _check_size(self, size: int) -> None:
+        if size < (0 if self._logging_in else 8) or size > self._max_frame:
+            other = " (TLS or HTTP on a plain port?)" if size > 0 else ""
+            when = " before the login" if self._logging_in else ""
+            raise ProtocolError(
+                f"frame of {size} bytes{other}; 8 to {self._max_frame} are accepted{when}"
+            )
+
+    # -- requests --------------------------------------------------------------------------------
+
+    def _receive(self, frame: Frame) -> None:
+        if self._logging_in and self.session is not None and self.session.intercept(frame):
+            return
+        pending = self.pending
+        if (self.backlog or self._mute) or (pending and self._must_wait(frame)):
+            self._add_to_backlog(frame)
+            self.update_reading()
+            return
+        self._start(frame, None)
+
+    def _add_to_backlog(self, frame: Frame) -> None:
+        self.backlog.append((frame, self._now_ns()))
+        self._backlog_bytes += len(frame)
+        self.memory.used += len(frame)
+
+    def _must_wait(self, frame: Frame) -> bool:
+        """Whether a request has to wait for those before it, which are unanswered."""
+        pending = self.pending
+        head = frame if isinstance(frame, bytes) else start_of(frame)
+        if self._pending_other or head[4] or OVERLAP[head[5]] != OVERLAP[pending[-1].api_key]:
+            return True
+        return len(pending) >= PENDING_REQUESTS or self._pending_bytes >= PENDING_BYTES
+
+    def _start(self, frame: Frame, arrived_ns: int | None) -> None:
+        head = frame if isinstance(frame, bytes) else start_of(frame)
+        api_key, api_version = int(read_i16_be(head, 4)), int(read_i16_be(head, 6))
+        context = self._context
+        entry = self._table.get((api_key, api_version))
+        if entry is None:
+            if self.session is not None and (api_key, api_version) in context.table:
+                raise ProtocolError(self.session.refusal())
+            entry = context.unknown(api_key, api_version)
+        tail = self.header_tail
+        body = 12 + len(tail)
+        # The client id repeats from one request to the next: compare it, do not decode it.
+        if not tail or head[12:body] != tail:
+            body = context.parse_header(self, frame)
+        elif entry.flexible:
+            if body < len(head) and not head[body]:
+                body += 1
+            else:
+                body = context.parse_header(self, frame)
+        request = Request(self, frame, api_key, api_version, int(read_i32_be(head, 8)), body)
+        request.entry = entry
+        request.began_ns = began = self._now_ns()
+        request.arrived_ns = began if arrived_ns is None else arrived_ns
+        payload = entry.handle(request)
+        request.left_ns = request.answered_ns = request.taken_ns = self._now_ns()
+        if payload is None:
+            if not request.settled:
+                self._park(request)
+                return
+            payload = request.payload
+        if self._closed:
+            return
+        if payload is None:
+            self.responses.done.append(request)
+        elif self.pending:
+            request.payload = payload
+            request.settled = True
+            self._park(request)
+        else:
+            self.responses.add(payload)
+            self.responses.done.append(request)
+
+    def _park(self, request: Request) -> None:
+        """Keep the request's place in the order of answers."""
+        if not self._closed or self._left:
+            self.pending.append(request)
+            self._pending_other |= request.exclusive
+            if request.api_key != PRODUCE:
+                request.forget_frame()
+                return
+            self._pending_bytes += request.size
+            self.memory.park(request.size)
+
+    def give_up_frame(self, request: Request) -> None:
+        """Release the frame of a waiting Produce that no longer needs its records."""
+        if request in self.pending:
+            self._pending_bytes -= request.size
+            self.memory.unpark(request.size)
+        request.forget_frame()
+
+    def release(self, request: Request) -> None:
+        """An exclusive Produce has appended its records: later ones need not wait for its acks."""
+        request.exclusive = False
+        self._pending_other = any(each.exclusive for each in self.pending)
+        if self.backlog and not self._closed:
+            self._drain_backlog()
+            self.update_reading()
+
+    def settled(self, request: Request) -> None:
+        """A parked request has its response: send all that are ready, in order."""
+        pending = self.pending
+        if not pending or (self._closed and not self._left):
+            return
+        request.answered_ns = now_ns = self._now_ns()
+        if not pending[0].settled:
+            return
+        answered = 0
+        while pending and pending[0].settled:
+            done = pending.popleft()
+            if done.api_key == PRODUCE and done.frame:
+                answered += done.size
+            if done.payload is not None and not self._closed:
+                self.responses.add(done.payload)
+            if done.api_key >= 0:
+                done.taken_ns = now_ns
+                self.responses.done.append(done)
+        if answered:
+            self._pending_bytes -= answered
+            self.memory.unpark(answered)
+        if not pending:
+            self._pending_other = False
+        self.active_tick = self._context.tick
+        responses = self.responses
+        meter = responses.meter
+        if request.exclusive and not (pending or self.backlog) and (meter is None or meter.runs):
+            responses.flush()  # no other answer could leave with it
+        else:
+            responses.flush_soon()
+        if self.backlog or self._ended:
+            self._drain_backlog()
+            self.update_reading()
+
+    def _drain_backlog(self) -> None:
+        backlog, left = self.backlog, REQUESTS_AT_ONCE
+        if self._draining:
+            return
+        while backlog and (
+            self._left or not (self._closed or self.responses.blocked or self._mute)
+        ):
+            frame, arrived_ns = backlog[0]
+            if self.pending and self._must_wait(frame):
+                return
+            if not left:
+                self._draining = True
+                self._context.call_soon(self._drain_on)
+                break
+            left -= 1
+            backlog.popleft()
+            self._backlog_bytes -= len(frame)
+            self.memory.used -= len(frame)
+            if self._left and not frame[4] and frame[5] in DROPPED_ON_CLOSE:
+                continue
+            try:
+                self._start(frame, arrived_ns)
+            except ProtocolError as error:
+                self.fail(str(error))
+            except Exception:
+                log.exception("closing connection from %s:%s: a bug of ours", *self.peer[:2])
+                self._left = False
+                self.close()
+        self.responses.flush_soon()
+
+    def _drain_on(self) -> None:
+        self._draining = False
+        self._drain_backlog()
+        self.update_reading()
+
+    # -- reading -----------------------------------------------------------------------------------
+
+    def update_reading(self) -> None:
+        """Pause or resume reading, depending on queued frames, unsent responses and memory."""
+        responses = self.responses
+        transport = responses.transport
+        if transport is None or self._closed:
+            return
+        if self._ended and not (self.pending or self.backlog or self._uncut):
+            responses.flush(at_once=True)
+            if not responses.blocked:
+                self.close()
+                return
+        stop = (
+            self._ended
+            or responses.blocked
+            or self._mute is not None
+            or (self._frame is not None and self._frame.starved)
+            or self._backlog_bytes > (0 if self.memory.tight else BACKLOG_BYTES)
+            or len(self.backlog) > BACKLOG_FRAMES
+        )
+        # What is not cut into frames yet will be soon: no reason to answer a Fetch early.
+        hurry = stop and self.parked is not None and not responses.blocked
+        stop = stop or bool(self._uncut)
+        if stop != self._paused:
+            self._paused = stop
+            (transport.pause_reading if stop else transport.resume_reading)()
+        if hurry:
+            self._context.call_soon(self._hurry)
+
+    def mute(self, ms: int | None) -> None:
+        """Stop reading and starting requests for `ms`. None, for a new connection: until `unmute`.
+        (The loop always reads a new connection, so the pause begins with its first bytes.)"""
+        if self._closed or self._left:
+            return
+        if self._mute is None:
+            self._mute = Mute(self, self._context.clock)
+            self._context.muted[self] = None
+            if self._frame is not None:
+                self._frame.rest()
+        if ms is not None:
+            self._mute.last(ms)
+            self.update_reading()
+
+    def unmute(self) -> None:
+        """Resume. Queued requests are timed as if they arrived now."""
+        self._end_mute()
+        now_ns = self._now_ns()
+        self.backlog = deque((frame, now_ns) for frame, _ in self.backlog)
+        if self._frame is not None:
+            self._frame.go_on()
+        self._drain_backlog()
+        self.update_reading()
+
+    def _end_mute(self) -> None:
+        if self._mute is not None:
+            self._mute.cancel()
+            self._mute = None
+            del self._context.muted[self]
+
+    def _hurry(self) -> None:
+        """End a parked Fetch early: a paused connection cannot detect a disconnect."""
+        if self._paused and self.parked is not None:
+            self.parked.hurry()
+
+    # -- end -------------------------------------------------------------------------------------
+
+    @property
+    def gone(self) -> bool:
+        """Whether the connection is closed."""
+        return self._closed
+
+    @property
+    def ended(self) -> bool:
+        """Whether the client will send no more."""
+        return self._ended
+
+    @property
+    def _awaits_members(self) -> bool:
+        return bool(self.pending) and self.pending[0].api_key in AWAITS_MEMBERS
+
+    @property
+    def busy(self) -> bool:
+        """Whether unanswered requests exempt the connection from the idle timeout. Throttled
+        requests do not, nor does a group request on a paused connection: both may outlast their
+        client."""
+        if self._paused and self._awaits_members:
+            return False
+        return bool(self.pending or ((self.backlog or self._uncut) and not self._mute))
+
+    @property
+    def held(self) -> int:
+        """Bytes of requests that have not begun."""
+        return (
+            self._backlog_bytes
+            + len(self._uncut)
+            + (0 if self._frame is None else len(self._frame.data))
+        )
+
+    @property
+    def hinders(self) -> str | None:
+        """The reason to close the connection while others wait for its memory, if there is one."""
+        context, frame = self._context, self._frame
+        waited_for = self.memory.frames_wait and not self._paused
+        if waited_for and frame is not None and frame.crawls(context.tick):
+            return f"a frame came too slowly, {frame.filled} bytes, while others wait"
+        if self.memory.muted_too_much and self._mute is not None and self.held:
+            return f"throttled, and {self.held} bytes of its requests take memory"
+        unsent = self.responses.hinders() if self.memory.answers_wait else 0
+        return f"the client does not read its answers, {unsent} bytes" if unsent else None
+
+    def fail(self, reason: str) -> None:
+        """The peer broke the protocol or a limit: one log line, and the connection ends."""
+        if not self._closed:
+            log.warning("closing connection from %s:%s: %s", *self.peer[:2], reason)
+        self._left = False
+        self.close()
+
+    def close(self) -> None:
+        """Send what is queued, then close; a client that does not read gets nothing more."""
+        if not self._left:
+            self._release_frames()
+        responses, transport = self.responses, self.responses.transport
+        if transport is not None and not self._closed:
+            responses.flush(at_once=True)
+            self._closed = True
+            (transport.abort if responses.blocked else transport.close)()

@@ -1,0 +1,162 @@
+"""Where the time of a request goes, by API, in Kafka's phases.
+
+* queue: it lay behind an earlier request of its connection, or behind those of many others
+  (`scheduler.py`);
+* local: its handler ran on the loop;
+* remote: it waited for the disk, for other threads, for data or for the clock;
+* held: its answer waited for the answers before it;
+* sending: until the answers of this turn of the loop were given to the kernel.
+
+A request that never waits (most do not) has only a local and a sending time. The zeros of the other
+phases are added when metrics are read.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_left
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final, final
+
+from barnabas.metrics.timers import BOUNDS_NS, Times
+from barnabas.wire.apis import API
+
+if TYPE_CHECKING:
+    from barnabas.server.datapath.network.request import Request
+
+log = logging.getLogger("barnabas.request")
+
+_bucket_of: Final = partial(bisect_left, BOUNDS_NS)
+_MS: Final = 1_000_000
+#: Lines about slow requests in a number of sweeps of the node (10 s); what is more is only counted.
+SLOW_LINES: Final = 10
+SLOW_SWEEPS: Final = 40
+#: JoinGroup and SyncGroup wait for other members, as long as it takes.
+PATIENT: Final = frozenset({11, 14})
+
+
+@final
+class ApiTimes:
+    """The phases of all requests of one API."""
+
+    __slots__ = ("held", "local", "name", "queue", "remote", "sending", "total")
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.total = Times()
+        self.queue = Times()
+        self.local = Times()
+        self.remote = Times()
+        self.held = Times()
+        self.sending = Times()
+
+
+@final
+class RequestRecorder:
+    """Records the times of answered requests, and logs slow ones.
+
+    `slow_ms` is `barnabas.slow.request.ms`: a request that took longer is worth a warning (-1: none
+    is). Waiting that its client asked for, or that other requests caused, does not count.
+    """
+
+    __slots__ = ("_details", "_lines", "_now", "_slow_ns", "_suppressed", "_sweeps", "apis")
+
+    def __init__(self, now_ns: Callable[[], int], slow_ms: int) -> None:
+        self._now = now_ns
+        self._slow_ns = slow_ms * _MS if slow_ms >= 0 else 1 << 62
+        self._lines = SLOW_LINES
+        self._sweeps = 0
+        self._suppressed = 0
+        self.apis: dict[int, ApiTimes] = {}
+        self.follow_level()
+
+    def follow_level(self) -> None:
+        """Reread the logger's level: at DEBUG every request is logged."""
+        self._details = log.isEnabledFor(logging.DEBUG)
+
+    def of(self, api_key: int) -> ApiTimes:
+        """The times of one API, for its entries in the tables of all listeners."""
+        if api_key not in self.apis:
+            self.apis[api_key] = ApiTimes(API[api_key].name)
+        return self.apis[api_key]
+
+    def record(self, requests: list[Request]) -> None:
+        """The answers of these have just been given to the kernel (or there is none to give)."""
+        sent = self._now()
+        slow = self._slow_ns
+        for request in requests:
+            entry = request.entry
+            entry.count += 1
+            times = entry.times
+            arrived, began, left = request.arrived_ns, request.began_ns, request.left_ns
+            answered, held = request.answered_ns, request.taken_ns
+            _add(times.local, left - began)
+            _add(times.sending, sent - held)
+            _add(times.total, sent - arrived)
+            if answered != left:
+                _add(times.remote, answered - left)
+            if began != arrived:
+                _add(times.queue, began - arrived)
+            if held != answered:
+                _add(times.held, held - answered)
+            # Time spent waiting for earlier requests of the connection does not count.
+            if sent - began - (held - answered) - request.patience_ns > slow:
+                self._log_slow(request, sent)
+            if self._details:
+                log.debug("request", extra=_details(request, sent))
+
+    def _log_slow(self, request: Request, sent_ns: int) -> None:
+        if request.api_key in PATIENT and request.left_ns - request.began_ns <= self._slow_ns:
+            return
+        if self._lines:
+            self._lines -= 1
+            log.warning("slow request", extra=_details(request, sent_ns))
+        else:
+            self._suppressed += 1
+
+    def sweep(self) -> None:
+        """Periodically reset the line limit, and log how many lines were suppressed."""
+        self._details = log.isEnabledFor(logging.DEBUG)  # which may change while the node runs
+        self._sweeps += 1
+        if self._sweeps < SLOW_SWEEPS:
+            return
+        self._sweeps = 0
+        self._lines = SLOW_LINES
+        if self._suppressed:
+            log.warning(
+                "slow requests without a line of their own", extra={"count": self._suppressed}
+            )
+            self._suppressed = 0
+
+
+def _add(phase: Times, ns: int) -> None:
+    """`Times.add`, without a call of plain Python."""
+    counts: list[int] = phase.counts
+    bucket: int = _bucket_of(ns)
+    counts[bucket] += 1
+    phase.total_ns += ns
+
+
+def _details(request: Request, sent_ns: int) -> dict[str, object]:
+    """What a line about a request holds. The names are a promise: docs/operations.md lists them."""
+    connection = request.connection
+    return {
+        "api": request.entry.times.name,
+        "version": request.api_version,
+        "client": "{}:{}".format(*connection.peer[:2]),
+        "client_id": connection.client_id,
+        "listener": connection.listener_name,
+        "correlation_id": request.correlation_id,
+        "bytes": request.size,
+        "total_ms": _ms(sent_ns - request.arrived_ns),
+        "queue_ms": _ms(request.began_ns - request.arrived_ns),
+        "local_ms": _ms(request.left_ns - request.began_ns),
+        "remote_ms": _ms(request.answered_ns - request.left_ns),
+        "held_ms": _ms(request.taken_ns - request.answered_ns),
+        "sending_ms": _ms(sent_ns - request.taken_ns),
+    }
+
+
+def _ms(ns: int) -> float:
+    return round(ns / _MS, 3)

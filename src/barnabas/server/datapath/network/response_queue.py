@@ -1,0 +1,268 @@
+"""The responses of one connection: gathered during an iteration of the loop, sent in one write."""
+
+from __future__ import annotations
+
+from functools import partial
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final, final
+
+from barnabas.ports import Buffer, Span, Transport
+from barnabas.server.datapath.network.request import Payload, Request
+from barnabas.server.log.read import SPAN_BYTES
+from barnabas.server.requests.limits import (
+    FETCH_AT_ONCE_BYTES,
+    FETCH_FIRST_BYTES,
+    FETCH_GROWTH,
+    FETCH_RESPONSE_BYTES,
+    FETCH_SPARED,
+    RECOUNT_MS,
+    UNSENT_NOTED_BYTES,
+    UNSENT_PATIENCE_TICKS,
+)
+from barnabas.server.requests.response_limiter import Body, Common
+from barnabas.server.scheduling.scheduler import CLIENT
+
+if TYPE_CHECKING:
+    from barnabas.server.datapath.network.memory_budget import MemoryBudget
+    from barnabas.server.network.listener import ListenerContext
+    from barnabas.server.scheduling.meter import Meter
+
+_encode_size: Final = Struct(">i").pack
+_IN_MEMORY: Final = (bytes, bytearray, memoryview)
+
+
+@final
+class ResponseQueue:
+    """Responses that are not yet written, and the count of bytes that the peer has not read."""
+
+    __slots__ = (
+        "_blocked_tick",
+        "_context",
+        "_memory",
+        "_out",
+        "_promoted",
+        "_queued",
+        "_scheduled",
+        "_shared",
+        "_spans",
+        "_spared",
+        "_unsent",
+        "_watched",
+        "blocked",
+        "capacity",
+        "done",
+        "gated",
+        "large",
+        "meter",
+        "transport",
+    )
+
+    def __init__(self, context: ListenerContext) -> None:
+        self._context = context
+        self._memory: MemoryBudget = context.budgets[CLIENT]
+        #: Buffers, and spans if `_spans` says so.
+        self._out: list[Any] = []
+        self._spans = False
+        self._scheduled = self._queued = self._watched = self._promoted = False
+        self._unsent = self._blocked_tick = 0
+        #: The unsent bodies that are shared with other clients.
+        self._shared: list[Body] = []
+        #: The size limit of a Fetch response. It starts small and grows while the client keeps up.
+        self.capacity = FETCH_FIRST_BYTES
+        #: Positive while the client keeps up with large responses; at 1 it is checked again.
+        self._spared = 0
+        #: The size of the largest response since the last `look`; small ones are ignored.
+        self.large = 0
+        self.transport: Transport | None = None
+        #: The client does not read.
+        self.blocked = False
+        #: Its unsent bytes may include a response from the limiter (`response_limiter.py`).
+        self.gated = False
+        #: What was answered since the last flush.
+        self.done: list[Request] = []
+        #: Measures the connection's loop time while a request quota exists.
+        self.meter: Meter | None = None
+
+    def promote(self, memory: MemoryBudget) -> None:
+        """The peer is a node: its responses have the full size at once, and are never deferred."""
+        self._settle(0)
+        self._memory = memory
+        self._promoted = True
+        self.capacity = FETCH_RESPONSE_BYTES
+
+    def add(self, payload: Payload) -> None:
+        """Queue a response for the next flush."""
+        out = self._out
+        if isinstance(payload, list):
+            size = 0
+            for piece in payload:
+                size += len(piece)
+            out.append(_encode_size(size))
+            out.extend(payload)
+            if size > UNSENT_NOTED_BYTES:
+                if not self._unsent:  # its time to read begins now
+                    self._blocked_tick = self._context.tick
+                self._settle(self._unsent + size)
+                if isinstance(payload, Common):
+                    self._share(payload.body)
+            self._spans |= size >= SPAN_BYTES
+            if size * FETCH_GROWTH > FETCH_FIRST_BYTES:
+                self.large = max(self.large, size)
+        else:
+            out.append(_encode_size(len(payload)))
+            out.append(payload)
+
+    @property
+    def memory_exhausted(self) -> bool:
+        """Whether unread responses have used up the node's memory for responses."""
+        return self._memory.answers_full
+
+    @property
+    def holds(self) -> bool:
+        """Whether the node keeps bytes for the client."""
+        transport = self.transport
+        return transport is not None and bool(self._out or transport.get_write_buffer_size())
+
+    def look(self) -> None:
+        """Check whether the client has read the last large response, and adjust `capacity`."""
+        if self._out:
+            return  # it has not even left
+        if (self._unsent or self.gated) and not self.holds:
+            # A fast reader takes a hundred megabytes before `_recount` looks again.
+            self._blocked_tick = self._context.tick
+            self.gated = False
+            self._settle(0)
+        capacity, self.large = self.large * FETCH_GROWTH, 0
+        if self._promoted:
+            return
+        if capacity <= self.capacity and self._spared > 1:
+            self._spared -= 1
+        elif self.transport is not None and self.transport.unacknowledged():
+            self.capacity = FETCH_FIRST_BYTES
+            self._spared = 0
+        else:
+            self.capacity = max(self.capacity, capacity)
+            self._spared = FETCH_SPARED
+
+    def flush_soon(self) -> None:
+        """Send at the end of this turn of the loop."""
+        if not self._scheduled and self.done:
+            self._scheduled = True
+            meter = self.meter
+            self._context.call_soon(self.flush if meter is None else partial(meter.run, self.flush))
+
+    def flush(self, *, at_once: bool = False) -> None:
+        """Send the responses. Large ones wait for the scheduler, unless `at_once` is set or the
+        client keeps up and `_goes_first`."""
+        if self._spans and not (at_once or self._promoted or self._goes_first()):
+            if not self._queued:
+                self._queued = True
+                send = partial(self.flush, at_once=True)
+                self._context.scheduler.defer(
+                    send if self.meter is None else partial(self.meter.run, send)
+                )
+            return
+        self._scheduled = self._queued = False
+        out, done = self._out, self.done
+        transport = self.transport
+        if not done:
+            return
+        self.done = []
+        if out and transport is not None:
+            self._out = []
+            if self._spans:
+                self._spans = False
+                _send(transport, out)
+            elif len(out) == 2:
+                transport.write(b"".join(out))
+            else:
+                transport.writelines(out)
+        self._context.record(done)
+        if self._unsent and not self.blocked and not self._watched:
+            self._context.call_soon(self._recount)
+
+    def _goes_first(self) -> bool:
+        """Whether a large answer may leave in this turn of the loop. One from memory does not queue
+        behind those of readers that catch up from files."""
+        if not self._spared or self.large > FETCH_AT_ONCE_BYTES:
+            return False
+        return self._context.scheduler.try_acquire() or all(
+            isinstance(piece, _IN_MEMORY) for piece in self._out
+        )
+
+    def expect_disk_read(self) -> None:
+        """The next response waits for the disk anyway, so it also waits for the scheduler."""
+        self._spared = 0
+
+    def block(self) -> None:
+        """Record that the client has stopped reading."""
+        self.blocked = True
+        self._spared = 0
+        self._blocked_tick = self._context.tick
+        if self.transport is not None and not self._unsent:
+            self._settle(self.transport.get_write_buffer_size())
+
+    def unblock(self) -> None:
+        """Record that the client has read everything."""
+        self.blocked = False
+        self._settle(0)
+
+    def clear(self) -> None:
+        """Drop the responses of a disconnected client."""
+        self.transport = None
+        self._settle(0)
+        self._out.clear()
+        self.done.clear()
+
+    def hinders(self) -> int:
+        """The bytes that the client has left unread for too long. Checked when memory is short."""
+        patient = self._context.tick - self._blocked_tick < UNSENT_PATIENCE_TICKS
+        return 0 if patient else self._unsent
+
+    def _settle(self, size: int) -> None:
+        """Tell the node how much of its memory waits here for the client to read."""
+        self._memory.unsent += size - self._unsent
+        self._unsent = size
+        if self._shared and not size:
+            for body in self._shared:
+                body.holders -= 1
+                if body.holders:
+                    self._memory.unsent += body.size
+            self._shared.clear()
+
+    def _share(self, body: Body) -> None:
+        """Count a buffer only once, even if several clients have yet to read it."""
+        if body.holders:
+            self._memory.unsent -= body.size
+        body.holders += 1
+        self._shared.append(body)
+
+    def _recount(self) -> None:
+        """Poll until the write buffer is empty. The loop reports a remainder only from 64 KiB on
+        (`block`), but keeps a whole response in memory while one byte is unsent."""
+        transport = self.transport
+        if self.blocked or transport is None:
+            self._watched = False
+        elif transport.get_write_buffer_size():
+            if not self._watched:
+                self._watched = True
+                self._blocked_tick = self._context.tick
+            self._context.clock.call_later(RECOUNT_MS, self._recount)
+        else:
+            self._watched = False
+            self._settle(0)
+
+
+def _send(transport: Transport, out: list[Buffer | Span]) -> None:
+    """Write adjacent buffers together, and file spans with `sendfile`."""
+    buffers: list[Buffer] = []
+    for piece in out:
+        if isinstance(piece, _IN_MEMORY):
+            buffers.append(piece)
+            continue
+        if buffers:
+            transport.writelines(buffers)
+            buffers = []
+        transport.sendfile(piece)
+    if buffers:
+        transport.writelines(buffers)

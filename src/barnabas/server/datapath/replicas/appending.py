@@ -1,0 +1,209 @@
+"""Appends a produced batch as the leader: check, assign an offset, append. No I/O, and no waiting.
+
+A batch that passes its check and continues its producer's sequence is appended without a call of plain
+Python. `replicas/batch_checks.py` judges any other bytes, and `replicas/append.py` any other sequence.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, final
+
+from librt.strings import BytesWriter, read_i32_be, write_i32_be, write_i64_be
+
+from barnabas.ports import Buffer
+from barnabas.records import batch as layout
+from barnabas.records.batch import set_append_time
+from barnabas.records.kernels import checking
+from barnabas.server.datapath.protocol import part_of, write_byte
+from barnabas.server.datapath.replicas.partition import HostedPartition
+from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
+from barnabas.server.log.errors import StorageError
+from barnabas.server.replicas.append import DISK_FULL, NO_LEASE, Appended, judge_sequence
+from barnabas.server.replicas.batch_checks import (
+    INFLATED_LITTLE_BYTES,
+    STORED_UNCHECKED,
+    WALK_INLINE_BYTES,
+    check_on_loop,
+)
+from barnabas.server.replicas.refused_batches import RefusedBatches
+from barnabas.server.requests.limit_log import LimitLog
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.server.context import NodeContext
+    from barnabas.server.requests.cpu_throttle import CpuThrottle
+
+ACKS_ALL: Final = -1
+#: Compiled kernels check an uncompressed batch up to this size on the loop, in 3 ms at worst.
+CHECK_INLINE_BYTES: Final = 2 * 1024 * 1024
+#: Outside time slices, the loop inflates and walks batches for at most this long in a row, and at most
+#: `SLOW_CHECK_SHARE` times as long as it does other things.
+SLOW_CHECK_BURST_NS: Final = 5_000_000
+SLOW_CHECK_SHARE: Final = 4
+
+_PASSES: Final[int] = checking.PASSES
+_MUST_WALK: Final[int] = checking.MUST_WALK
+
+
+@final
+class Appending:
+    """The state that all appends of produced batches on a node share."""
+
+    def __init__(self, node: NodeContext, cpu_throttle: CpuThrottle) -> None:
+        self.node = node
+        self.checked_clock = node.checked_clock
+        self.executor = node.executor
+        self.cpu_throttle = cpu_throttle
+        self.refused_batches = RefusedBatches()
+        self.unchecked_log = LimitLog(node.clock, STORED_UNCHECKED)
+        #: Held by the one batch at a time that may inflate to much memory.
+        self.large_batch = asyncio.Lock()
+        #: Plain kernels are too slow to read the records of a batch of any size on the loop.
+        self._reads_records: bool = node.ports.machine.compiled_kernels
+        self._check: Callable[..., int] = (
+            checking.check_batch if self._reads_records else checking.check_header
+        )
+        self._now_ns: Callable[[], int] = node.clock.monotonic_ns
+        self._spent_ns = self._spent_at_ns = 0
+        self._front = BytesWriter()
+
+    def begin_slow_check(self) -> bool:
+        """Whether the loop has time to inflate or walk a batch. If so, call `end_slow_check` after it."""
+        now_ns = self._now_ns()
+        self._spent_ns = max(0, self._spent_ns - (now_ns - self._spent_at_ns) * SLOW_CHECK_SHARE)
+        self._spent_at_ns = now_ns
+        return self._spent_ns <= SLOW_CHECK_BURST_NS
+
+    def end_slow_check(self) -> None:
+        """Count the time since `begin_slow_check`."""
+        now_ns = self._now_ns()
+        self._spent_ns += now_ns - self._spent_at_ns
+        self._spent_at_ns = now_ns
+
+    def append(
+        self,
+        hosted: HostedPartition,
+        batch: ProducedBatch,
+        version: int,
+        acks: int,
+        now_ms: int,
+        sliced: bool,
+    ) -> bool:
+        """Check and append a batch of a Produce of `version`, and set its offsets or its `refusal`.
+
+        False: its records have to be read first, which would block the loop (`check_off_loop`).
+        `sliced`: the caller works in time slices, and has found this node to be the leader.
+        """
+        if self.refuses_for_replicas(hosted, batch, acks):
+            return True
+        if layout.HEADER_SIZE <= batch.size <= CHECK_INLINE_BYTES:
+            batch.bring_together()
+            covered = _covered(batch)
+            if self._passes(hosted, batch, covered, version, now_ms, sliced):
+                batch.refusal = self._append(hosted, batch, covered, now_ms)
+                return True
+        if not check_on_loop(self, hosted, batch, version, now_ms, sliced):
+            return False
+        self.append_checked(hosted, batch, now_ms)
+        return True
+
+    def refuses_for_replicas(
+        self, hosted: HostedPartition, batch: ProducedBatch, acks: int
+    ) -> bool:
+        """Refuse a batch with acks=all while too few replicas are in sync."""
+        if acks != ACKS_ALL or not hosted.replica.below_min_isr(hosted.min_insync_replicas):
+            return False
+        batch.refusal = Appended(ErrorCode.NOT_ENOUGH_REPLICAS)
+        return True
+
+    def append_checked(self, hosted: HostedPartition, batch: ProducedBatch, now_ms: int) -> None:
+        """Append a batch that `batch_checks.py` has judged, unless that has refused it."""
+        if batch.refusal is None:
+            batch.refusal = self._append(hosted, batch, _covered(batch), now_ms)
+
+    def _passes(
+        self,
+        hosted: HostedPartition,
+        batch: ProducedBatch,
+        covered: Buffer,
+        version: int,
+        now_ms: int,
+        sliced: bool,
+    ) -> bool:
+        data, start, size, rules = batch.data, batch.start, batch.size, hosted.rules
+        code = self._check(data, start, size, covered, rules, now_ms, version)
+        if code != _MUST_WALK:
+            return code == _PASSES
+        compressed = data[start + layout.ATTRIBUTES_OFFSET + 1] & layout.CODEC_MASK
+        if not (compressed and self._reads_records and size <= WALK_INLINE_BYTES):
+            return False
+        if not (sliced or self.begin_slow_check()):
+            return False
+        passes: bool = checking.inflated_records_pass(
+            data, start, size, rules, now_ms, INFLATED_LITTLE_BYTES
+        )
+        if not sliced:
+            self.end_slow_check()
+        return passes
+
+    def _append(
+        self, hosted: HostedPartition, batch: ProducedBatch, covered: Buffer, now_ms: int
+    ) -> Appended | None:
+        """Append a valid batch whose CRC has `covered` these bytes. Returns the refusal, if any."""
+        log, size = hosted.log, batch.size
+        transactional, producer_id = batch.transactional, batch.producer_id
+        if transactional and not batch.authorized:
+            return Appended(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, early=True)
+        if hosted.unclean_elections and hosted.may_lose_commits:
+            return Appended(ErrorCode.NOT_ENOUGH_REPLICAS, message=NO_LEASE % self.node.node_id)
+        if producer_id >= 0 and not log.producers.continues(
+            producer_id, batch.producer_epoch, batch.base_sequence, transactional
+        ):
+            refusal = judge_sequence(self, hosted, batch)
+            if refusal is not None or batch.end_offset >= 0:
+                return refusal
+        volume = log.volume
+        if volume.usable < volume.reserve or volume.usable - size < volume.replica_floor:
+            return Appended(ErrorCode.KAFKA_STORAGE_ERROR, message=DISK_FULL % self.node.node_id)
+        volume.charge(size)
+        if hosted.stamps:
+            covered = _stamp(batch, now_ms)
+        data, start = batch.data, batch.start
+        base_offset, epoch = log.end_offset, hosted.replica.leader_epoch
+        front = self._front
+        front.truncate(0)
+        write_i64_be(front, base_offset)
+        write_i32_be(front, size - layout.LOG_OVERHEAD)
+        write_i32_be(front, epoch)
+        write_byte(front, layout.MAGIC)
+        write_i32_be(front, int(read_i32_be(data, start + layout.CRC_OFFSET)))
+        try:
+            log.append_from(data, start, base_offset, epoch, front.getvalue(), covered)
+        except KafkaError as refused:
+            message = None if isinstance(refused, StorageError) else refused.message
+            return Appended(refused.code, message=message)
+        counters = hosted.counters
+        counters.produces += 1
+        counters.bytes_in += size
+        counters.events_in += log.end_offset - base_offset
+        batch.base_offset, batch.end_offset = base_offset, log.end_offset
+        batch.log_start = log.earliest_offset
+        return None
+
+
+def _covered(batch: ProducedBatch) -> Buffer:
+    """The bytes that the CRC covers. A leader stores them as they are, and sets only those before."""
+    if batch.apart is not None:
+        return batch.apart[layout.ATTRIBUTES_OFFSET :]
+    return part_of(batch.data, batch.start + layout.ATTRIBUTES_OFFSET, batch.start + batch.size)
+
+
+def _stamp(batch: ProducedBatch, now_ms: int) -> Buffer:
+    """Give a batch the time of its append (LogAppendTime). Returns what its new CRC covers."""
+    stamped = bytearray(batch.view())
+    set_append_time(stamped, 0, now_ms)
+    batch.replace(stamped)
+    batch.append_time = now_ms
+    return _covered(batch)

@@ -1,0 +1,329 @@
+"""A follower's side of one fetch session: writes the next request, and appends what the response has.
+
+`replicas/fetcher.py` sends and receives, and deals with every partition that needs more than an
+append: errors, truncations and throttles.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, Protocol, TypeAlias, final
+
+from librt.strings import BytesWriter, write_i32_be, write_i64_be
+
+from barnabas.records.errors import CorruptRecord
+from barnabas.server.datapath.log.follower import Overlap, append_fetched
+from barnabas.server.datapath.protocol import UUID_BYTES, Reader, write_length
+from barnabas.server.datapath.replicas.fetch_sessions import (
+    INITIAL_EPOCH,
+    NO_SESSION,
+    REPLICA_STATE_FROM,
+)
+from barnabas.server.datapath.replicas.partition import HostedPartition
+from barnabas.server.log.errors import StorageError
+from barnabas.wire.errors import ErrorCode, ProtocolError
+
+NO_DEADLINE: Final = 2**61
+HIGH_WATERMARK_FROM: Final = 18
+_DIVERGING_EPOCH_TAG: Final = 0
+
+Key: TypeAlias = tuple[bytes, int]
+"""Topic id and partition."""
+
+
+@final
+class Followed:
+    """One partition, for as long as its leader epoch lasts."""
+
+    __slots__ = (
+        "epoch",
+        "failure",
+        "failures",
+        "hosted",
+        "key",
+        "log_start",
+        "paused",
+        "refuses",
+        "sent",
+    )
+
+    def __init__(self, hosted: HostedPartition) -> None:
+        self.hosted = hosted
+        self.key: Key = (hosted.topic_id, hosted.index)
+        self.epoch = hosted.replica.leader_epoch
+        #: The log start to report: one that survives a crash.
+        self.log_start = hosted.log.earliest_offset
+        self.paused = False
+        #: The leader's session has this partition in this epoch, so its answers apply.
+        self.sent = False
+        self.failures = 0
+        #: Why it makes no progress, if that needs an operator. Logged once.
+        self.failure: str | None = None
+        #: Committed offsets that the leader lacks and this replica keeps.
+        self.refuses = 0
+
+
+@final
+class Fetched:
+    """What a response says of one partition. Its records lie in `body`, from `start` up to `stop`."""
+
+    __slots__ = (
+        "body",
+        "diverging_end",
+        "diverging_epoch",
+        "error_code",
+        "high_watermark",
+        "index",
+        "log_start_offset",
+        "start",
+        "stop",
+        "topic_id",
+    )
+
+    def __init__(self, topic_id: bytes, reader: Reader) -> None:
+        self.topic_id = topic_id
+        self.index = reader.int32()
+        self.error_code = reader.int16()
+        self.high_watermark = reader.int64()
+        reader.pos += 8  # the last stable offset
+        self.log_start_offset = reader.int64()
+        for _ in range(reader.length()):  # aborted transactions, which are in the records too
+            reader.pos += 16
+            _skip_tags(reader)
+        reader.pos += 4  # the preferred replica
+        size = max(reader.length(), 0)
+        self.body, self.start, self.stop = reader.data, reader.pos, reader.pos + size
+        reader.pos += size
+        #: Where the leader's log has another epoch than this one (KIP-595), or -1.
+        self.diverging_epoch = self.diverging_end = -1
+        for _ in range(reader.uvarint()):
+            tag, size = reader.uvarint(), reader.uvarint()
+            end = reader.pos + size
+            if tag == _DIVERGING_EPOCH_TAG:
+                self.diverging_epoch, self.diverging_end = reader.int32(), reader.int64()
+            reader.pos = end
+
+    @property
+    def diverges(self) -> bool:
+        """Whether the leader says that this log differs from its own."""
+        return self.diverging_end >= 0 or self.diverging_epoch >= 0
+
+
+def read_response(body: bytes) -> tuple[int, int, list[Fetched]]:
+    """Error code, session id and partitions of a Fetch response from v13 on. Raises `ProtocolError`."""
+    reader = Reader(body, 4, True)  # behind the throttle time, which followers never get
+    partitions: list[Fetched] = []
+    try:
+        error_code, session_id = reader.int16(), reader.int32()
+        for _ in range(reader.count()):
+            topic_id = reader.take(UUID_BYTES)
+            for _ in range(reader.count()):
+                partitions.append(Fetched(topic_id, reader))
+            _skip_tags(reader)
+        _skip_tags(reader)
+    except IndexError:
+        raise ProtocolError("its Fetch response is malformed") from None
+    return error_code, session_id, partitions
+
+
+def _skip_tags(reader: Reader) -> None:
+    for _ in range(reader.uvarint()):
+        reader.uvarint()
+        reader.take(reader.uvarint())
+
+
+@final
+class Appends:
+    """Waits until the appends of one response are safe. It is their `Waiter`."""
+
+    __slots__ = ("deadline_ms", "done", "left")
+
+    def __init__(self) -> None:
+        self.deadline_ms = NO_DEADLINE
+        self.left = 0
+        self.done: asyncio.Future[None] | None = None
+
+    def add(self, hosted: HostedPartition) -> None:
+        """Wait for all that a partition has appended."""
+        if hosted.safe_offset < hosted.log.end_offset:
+            self.left += 1
+            hosted.wait_local(hosted.log.end_offset, self)
+
+    def safe(self) -> asyncio.Future[None]:
+        """Done when all added partitions are safe."""
+        self.done = done = asyncio.get_running_loop().create_future()
+        if not self.left:
+            done.set_result(None)
+        return done
+
+    def reached(self, _hosted: HostedPartition, _error: ErrorCode) -> None:
+        """One partition is safe, or is not followed any more."""
+        self.left -= 1
+        if not self.left and self.done is not None and not self.done.done():
+            self.done.set_result(None)
+
+
+class Fetcher(Protocol):
+    """Deals with the partitions for which an append is not enough."""
+
+    def holds_back(self, followed: Followed) -> bool:
+        """Whether a throttled partition has been paused, and is left out of the request."""
+
+    def goes_on(self, followed: Followed, fetched: Fetched, /) -> bool:
+        """Act on an error or a divergence, or confirm an old log. False if the partition is paused."""
+
+    def not_appended(
+        self, followed: Followed, fetched: Fetched, error: Exception | None, /
+    ) -> None:
+        """Pause a partition whose records had `error`, or had no batch that it could take."""
+
+    def lacks_space(self, followed: Followed) -> None:
+        """Pause a partition whose disk is too full."""
+
+    def count_throttled(self, nbytes: int) -> None:
+        """A throttled partition has appended these bytes."""
+
+
+@final
+class FollowerSession:
+    """The partitions that are fetched from one leader, and what its fetch session knows of them."""
+
+    def __init__(
+        self,
+        fetcher: Fetcher,
+        max_wait_ms: int,
+        min_bytes: int,
+        max_bytes: int,
+        partition_bytes: int,
+    ) -> None:
+        self._fetcher = fetcher
+        self._max_wait_ms = max_wait_ms
+        self._min_bytes = min_bytes
+        self._max_bytes = max_bytes
+        self._partition_bytes = partition_bytes
+        self.id = NO_SESSION
+        self.epoch = INITIAL_EPOCH
+        self.partitions: dict[Key, Followed] = {}
+        #: What the next request has to add or update, and to remove.
+        self.changed: dict[Followed, None] = {}
+        self.forgotten: dict[Key, None] = {}
+        #: What the leader's session has.
+        self.listed: set[Key] = set()
+
+    def request(self, version: int, node_id: int, broker_epoch: int) -> bytes:
+        """The body of the next Fetch, of a version from 13 on. It names only what has changed."""
+        out = BytesWriter()
+        if version < REPLICA_STATE_FROM:
+            write_i32_be(out, node_id)
+        write_i32_be(out, self._max_wait_ms)
+        write_i32_be(out, self._min_bytes)
+        write_i32_be(out, self._max_bytes)
+        out.append(0)  # the isolation level
+        write_i32_be(out, self.id)
+        write_i32_be(out, self.epoch)
+        topics = self._take_changed()
+        write_length(out, len(topics), True)
+        for topic in topics:
+            out.write(topic[0].hosted.topic_id)
+            write_length(out, len(topic), True)
+            for followed in topic:
+                self._write_partition(out, version, followed)
+            out.append(0)
+        self._write_forgotten(out)
+        out.append(1)  # no rack
+        if version < REPLICA_STATE_FROM:
+            out.append(0)
+        else:
+            out.write(b"\x01\x01\x0d")  # one tagged field, the replica state, of 13 bytes
+            write_i32_be(out, node_id)
+            write_i64_be(out, broker_epoch)
+            out.append(0)
+        return out.getvalue()
+
+    def _take_changed(self) -> list[list[Followed]]:
+        """The partitions for the next request, in runs of the same topic."""
+        topics: list[list[Followed]] = []
+        for followed in list(self.changed):
+            hosted = followed.hosted
+            if hosted.follower_throttled and self._fetcher.holds_back(followed):
+                continue
+            followed.sent = True
+            self.listed.add(followed.key)
+            if topics and topics[-1][0].hosted.topic_id == hosted.topic_id:
+                topics[-1].append(followed)
+            else:
+                topics.append([followed])
+        self.changed.clear()
+        return topics
+
+    def _write_partition(self, out: BytesWriter, version: int, followed: Followed) -> None:
+        own = followed.hosted.log
+        write_i32_be(out, followed.hosted.index)
+        write_i32_be(out, followed.epoch)
+        write_i64_be(out, own.end_offset)
+        write_i32_be(out, own.latest_epoch)
+        write_i64_be(out, followed.log_start)
+        write_i32_be(out, self._partition_bytes)
+        if followed.refuses and version >= HIGH_WATERMARK_FROM:
+            out.write(b"\x01\x01\x08")  # one tagged field, the high watermark, of 8 bytes
+            write_i64_be(out, own.high_watermark)
+        else:
+            out.append(0)
+
+    def _write_forgotten(self, out: BytesWriter) -> None:
+        topics: dict[bytes, list[int]] = {}
+        for key in self.forgotten:
+            self.listed.discard(key)
+            topics.setdefault(key[0], []).append(key[1])
+        self.forgotten.clear()
+        write_length(out, len(topics), True)
+        for topic_id, indexes in topics.items():
+            out.write(topic_id)
+            write_length(out, len(indexes), True)
+            for index in indexes:
+                write_i32_be(out, index)
+            out.append(0)
+
+    def take(self, partitions: list[Fetched], appends: Appends) -> list[tuple[Followed, int]]:
+        """Append the records of a response. Returns the partitions whose leader has a later log start."""
+        starts: list[tuple[Followed, int]] = []
+        for fetched in partitions:
+            followed = self.partitions.get((fetched.topic_id, fetched.index))
+            if followed is None or not followed.sent:
+                continue
+            hosted = followed.hosted
+            unusual = fetched.error_code != 0 or fetched.diverges or hosted.log.unconfirmed
+            if unusual and not self._fetcher.goes_on(followed, fetched):
+                continue
+            if fetched.start < fetched.stop and not self._append(followed, fetched):
+                continue
+            followed.failures = followed.refuses = 0
+            followed.failure = None
+            hosted.replica.leader_high_watermark = fetched.high_watermark
+            hosted.progress()
+            appends.add(hosted)
+            if fetched.log_start_offset > followed.log_start:
+                starts.append((followed, fetched.log_start_offset))
+        return starts
+
+    def _append(self, followed: Followed, fetched: Fetched) -> bool:
+        """False when the partition was paused."""
+        hosted = followed.hosted
+        own = hosted.log
+        if not own.volume.can_replicate(hosted.topic, fetched.stop - fetched.start):
+            self._fetcher.lacks_space(followed)
+            return False
+        try:
+            nbytes = append_fetched(own, fetched.body, followed.epoch, fetched.start, fetched.stop)
+        except (Overlap, CorruptRecord, StorageError) as error:
+            self._fetcher.not_appended(followed, fetched, error)
+            return False
+        if not nbytes:
+            self._fetcher.not_appended(followed, fetched, None)
+            return False
+        own.volume.charge(nbytes)
+        hosted.counters.replication_bytes_in += nbytes
+        if hosted.follower_throttled:
+            self._fetcher.count_throttled(nbytes)
+        self.changed[followed] = None
+        return True

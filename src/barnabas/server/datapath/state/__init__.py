@@ -1,0 +1,1 @@
+"""What a replica decides by: producers and transactions, leader epochs, in-sync replicas. Pure."""

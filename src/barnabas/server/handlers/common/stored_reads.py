@@ -1,0 +1,144 @@
+"""What a `DelayedFetch` does when its records are not in a log's tail: open the partition, read its
+files, wait for the disk, or ask the object store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from barnabas.server.datapath.replicas.fetch_response import FetchResult, Look
+from barnabas.server.log.errors import LogDamaged, OffsetOutOfRange, StorageError
+from barnabas.server.log.read import ColdRead, ReadResult, read
+from barnabas.server.requests.limits import FETCH_CROWDED_BYTES
+from barnabas.wire.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.server.datapath.handlers.delayed_fetch import DelayedFetch
+    from barnabas.server.datapath.replicas.fetch_sessions import FetchPartition
+    from barnabas.server.datapath.replicas.partition import HostedPartition
+
+
+async def open_partitions(
+    fetch: DelayedFetch, closed: list[FetchPartition], max_wait_ms: int
+) -> None:
+    """Open the partitions that are used for the first time, then restart the fetch."""
+    for partition in closed:
+        await fetch.broker.partitions.open(partition.topic or "", partition.index)
+    fetch.reading = False
+    if not fetch.finished:
+        payload = fetch.start(max_wait_ms)
+        if payload is not None:
+            fetch.request.respond(payload)
+        else:
+            fetch.request.connection.update_reading()  # it may have to hurry by now
+
+
+def read_stored(
+    fetch: DelayedFetch,
+    look: Look,
+    hosted: HostedPartition,
+    result: FetchResult,
+    upper: int,
+    most: int,
+    first: bool,
+) -> FetchResult:
+    """Add up to `most` bytes of records below `upper` to `result`, or return an error in its place.
+
+    The `first` records of a response have at least one whole batch. What has to be read on the
+    executor is noted in `look`.
+    """
+    partition = result.partition
+    try:
+        if partition.offset < hosted.log.log_start_offset:
+            found = _read_remote(fetch, look, hosted, range(partition.offset, upper), most, first)
+        else:
+            found = read(
+                hosted.log,
+                partition.offset,
+                most,
+                upper,
+                at_least_one=first,
+                aborted=fetch.committed_only,
+                span=True,
+            )
+    except OffsetOutOfRange:
+        return FetchResult(partition, ErrorCode.OFFSET_OUT_OF_RANGE)
+    except (StorageError, LogDamaged, OSError) as failure:
+        return _storage_failed(fetch, partition, hosted, failure)
+    except KafkaError as refused:
+        failed = refused.code is ErrorCode.KAFKA_STORAGE_ERROR
+        return FetchResult(partition, storage_error(fetch.version) if failed else refused.code)
+    if isinstance(found, ColdRead):
+        look.cold[len(look.results)] = found
+        look.taken += found.max_bytes
+        look.enough = True
+        return result
+    result.fill(found)
+    look.taken += len(result.records) + found.withheld
+    return result
+
+
+def _read_remote(
+    fetch: DelayedFetch, look: Look, hosted: HostedPartition, offsets: range, most: int, first: bool
+) -> ReadResult | ColdRead:
+    """Records from below the local segments. They are empty until the store has sent them."""
+    tiers = fetch.broker.tiers
+    if tiers is None:
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR)
+    found = tiers.reader.read(
+        tiers.of(hosted),
+        offsets.start,
+        most,
+        offsets.stop,
+        at_least_one=first,
+        aborted=fetch.committed_only,
+    )
+    if found is None:
+        look.remote = True
+        return ReadResult(b"", offsets.start, 0)
+    look.enough |= isinstance(found, ReadResult) and bool(found.data)
+    return found
+
+
+async def read_cold(fetch: DelayedFetch, look: Look) -> None:
+    """Read uncached pages on the executor, then respond."""
+    look.taken -= sum(cold.max_bytes for cold in look.cold.values())
+    for at, cold in look.cold.items():
+        capacity = fetch.response_bytes - look.taken
+        if capacity <= 0 and look.taken:
+            break  # the rest of them comes with the next answer
+        result = look.results[at]
+        hosted = result.partition.hosted
+        assert hosted is not None
+        memory = fetch.request.connection.memory
+        try:
+            async with memory.disk_reads[hosted.log.volume]:
+                found = await cold.run(fetch.broker.executor, capacity)
+            if memory.answers_full and look.taken + len(found.data) > FETCH_CROWDED_BYTES:
+                break  # other responses have used up the memory meanwhile
+            look.taken += len(found.data)
+            result.fill(found)
+        except OffsetOutOfRange:
+            if not hosted.log.earliest_offset <= result.partition.offset < hosted.log.bases[0]:
+                look.results[at] = FetchResult(result.partition, ErrorCode.OFFSET_OUT_OF_RANGE)
+        except (StorageError, LogDamaged, OSError) as failure:
+            look.results[at] = _storage_failed(fetch, result.partition, hosted, failure)
+        except KafkaError as refused:
+            look.results[at] = FetchResult(result.partition, refused.code)
+    if not fetch.finished:
+        fetch.request.respond(fetch.finish(look))
+
+
+def _storage_failed(
+    fetch: DelayedFetch, partition: FetchPartition, hosted: HostedPartition, failure: Exception
+) -> FetchResult:
+    if not (isinstance(failure, LogDamaged) and hosted.log.damage):  # else it is logged already
+        fetch.broker.storage_failed(hosted, failure)
+    if isinstance(failure, LogDamaged):
+        fetch.broker.replication.healer.suspect(hosted.log, partition.offset)
+        return FetchResult(partition, failure.code)
+    return FetchResult(partition, storage_error(fetch.version))
+
+
+def storage_error(version: int) -> ErrorCode:
+    """Clients of Fetch v5 and older do not know KAFKA_STORAGE_ERROR."""
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER if version <= 5 else ErrorCode.KAFKA_STORAGE_ERROR

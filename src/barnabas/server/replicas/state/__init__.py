@@ -1,1 +1,0 @@
-"""One replica of a partition: its role, in-sync replicas and high watermark. Pure."""
