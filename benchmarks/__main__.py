@@ -102,7 +102,7 @@ def main() -> bool:
         return True
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if not COMPILED:
-        print("The kernels are not compiled, unlike a default install's: run `make kernels`.")
+        print("The data path is not compiled, unlike a default install's: run `make kernels`.")
     loaders.build()
     deadline, outcomes = time.monotonic() + 60 * options.minutes, []
     for name in options.parts or BY_NAME:

@@ -108,6 +108,15 @@ PARTS = (
         "9 s for the broker's session to end, while Barnabas acts on the refused connection. If a "
         "whole machine fails, Barnabas also waits for its [session](../docs/quorum.md) of 2 s.",
     ),
+    Part(
+        "recovery",
+        "Recovery",
+        "capacity:recovery",
+        4,
+        "One node takes 48,000 batches of 1 KB in four seconds, which is more than Barnabas's journal "
+        "holds, and is killed. The time runs from its new start until each of the 100 partitions has "
+        "taken a write. Kafka's includes the wait for its old session to end.",
+    ),
     Part("streams", "Streams", "streams:measure", 8, _STREAMS),
     Part("sql", "SQL", "sql:measure", 5, _SQL),
     Part("sql-large", "SQL on ten million records", "sql:large", 12, _SQL),
@@ -195,6 +204,7 @@ PARTS = (
 )
 
 HEADLINES = (
+    Headline("one node's limit, keyed", "capacity", "12 batches in a request"),
     Headline("keyed, 10,000 records/s: p50", "keyed", "10,000/s: p50"),
     Headline("keyed, 10,000 records/s: p99", "keyed", "10,000/s: p99"),
     Headline("keyed, 10,000 records/s: CPU", "keyed", "10,000/s: CPU"),

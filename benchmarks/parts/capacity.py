@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Mapping
 from functools import partial
 
@@ -29,6 +30,8 @@ SHAPES = {
     "1 batch in a request": KeyedLoad(batches=1),
 }
 PACED = KeyedLoad(requests_per_second=1_000)
+BEFORE_A_CRASH = KeyedLoad(record_bytes=1000, requests_per_second=1_000)
+CRASH_MS = 4_000
 
 
 def _side(
@@ -109,3 +112,30 @@ def replicated(run: Run) -> None:
         targets = Target(*ours.nodes), Target(*kafka.nodes)
         _compare(run, *targets, "12 batches in a request", KeyedLoad(), 240)
         _compare_synced(run, *targets, "12 batches in a request", KeyedLoad())
+
+
+def _crash(target: Target, load: KeyedLoad, ms: int) -> Values:
+    topic = target.topic(PARTITIONS)
+    loaders.keyed(target.nodes, topic, load, ms)
+    target.node.kill()
+    began = time.monotonic()
+    target.node.start()
+    target.write_to_each(topic)
+    seconds = time.monotonic() - began
+    target.drop(topic)
+    return {"seconds": seconds}
+
+
+def recovery(run: Run) -> None:
+    """The pause in writes when the only node is killed under load, and started again at once."""
+    run.result.conditions.peer = kafka_version()
+    with (
+        running(make_node("barnabas", run.folder)) as ours,
+        running(make_node("kafka", run.folder)) as kafka,
+    ):
+        targets = {"Barnabas": ours, "Kafka": kafka}
+        run.compare(
+            [Figure("restart after `kill -9`", "s", "seconds", lower_is_better=True)],
+            {name: Side(partial(_crash, each, BEFORE_A_CRASH)) for name, each in targets.items()},
+            Work(CRASH_MS, warm_up_seconds=0),
+        )
