@@ -60,7 +60,10 @@ class Unit(NamedTuple):
             return (
                 "this build has none compiled; install from source, with a C compiler and Python.h"
             )
-        build, start = self.build_folder(), len(self.package.split("."))
+        try:
+            build, start = self.build_folder(), len(self.package.split("."))
+        except OSError:
+            return "the .py files were removed, so no build can be matched to them; install again"
         places = {name: os.path.join(build, *name.split(".")[start:]) for name in self.modules()}
         if not all(os.path.isfile(place + EXTENSION_SUFFIXES[0]) for place in places.values()):
             return "the build is of other sources or another Python; install again"
@@ -70,10 +73,8 @@ class Unit(NamedTuple):
             path.insert(0, folders[name])
         try:
             import_module(f"{self.package}.{self.probe}")
-        except (
-            ImportError,
-            ValueError,
-        ) as error:  # the latter: librt's binary interface has changed
+        # A ValueError says that librt's binary interface has changed.
+        except (ImportError, ValueError) as error:
             for name, path in paths.items():
                 path.remove(folders[name])
             sys.modules.pop(f"{self.package}.{self.probe}", None)

@@ -10,7 +10,6 @@ FRAMING = "tests/server/network/test_framing.py::"
 SESSIONS = "tests/server/replicas/test_fetch_sessions.py::"
 FETCH = "tests/server/handlers/test_node_fetch.py::"
 TRICKLE = "tests/server/network/test_trickling_frames.py::"
-WHOLE = "tests/server/handlers/test_whole_batches.py::"
 PRODUCE = "tests/server/handlers/test_node_produce.py::"
 METADATA = "tests/server/metadata_store/test_metadata_log.py::"
 DRIVER = "tests/server/metadata_store/test_quorum_driver.py::"
@@ -106,12 +105,12 @@ BUGS = (
         (FETCH + "test_small_batches_arrive_when_response_memory_is_exhausted",),
     ),
     Bug(
-        "a part of a batch counts for nothing",
-        "Who waits for as much as it may get waits in vain: the rest of a batch, which is not sent, is missing.",
-        "server/handlers/common/stored_reads.py",
-        "len(result.records) + found.withheld",
-        "len(result.records)",
-        (WHOLE + "test_a_fetch_for_its_maximum_does_not_wait_for_the_rest_of_a_batch",),
+        "only what is read counts for min_bytes",
+        "A consumer that is far behind waits in vain at the end of a segment, or with a full response.",
+        "server/datapath/handlers/delayed_fetch.py",
+        "look.enough = self._enough_waiting()",
+        "pass",
+        (FETCH + "test_a_fetch_waits_only_while_less_than_min_bytes_are_there",),
     ),
     Bug(
         "the next request waits for the one behind it",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import os
 import shutil
 import subprocess
@@ -56,6 +57,16 @@ def test_an_edit_of_a_constant_that_the_build_has_copied_is_not_hidden(copy: Pat
     with (copy.parent / "batch.py").open("a") as source:
         source.write("\nHEADER_SIZE = 62\n")
     assert ask(copy)[2] == "True"
+
+
+def test_an_installation_with_only_bytecode_runs(copy: Path) -> None:
+    root = copy.parents[1]
+    compileall.compile_dir(root, legacy=True, quiet=1)
+    for source in root.rglob("*.py"):
+        source.unlink()
+    command = [sys.executable, "-B", "-c", ASK.replace("k.KERNELS.build_folder(), ", "")]
+    form, value, _ = subprocess.check_output(command, cwd=root.parent, text=True).splitlines()
+    assert (form == "None", value) == (False, "275646681")
 
 
 def test_a_build_that_does_not_load_is_passed_over(copy: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from random import Random
 from typing import Any
 
 import pytest
@@ -82,6 +83,37 @@ def test_a_long_poll_ends_with_data_or_with_time() -> None:
         found = await s.fetch("t", max_wait_ms=700, min_bytes=10_000)
         assert s.now - begun >= 700
         assert found.records
+
+    calm(scenario)
+
+
+def test_a_fetch_waits_only_while_less_than_min_bytes_are_there(seed: int) -> None:
+    """Wherever segments end, and whatever fits into the response."""
+    draw = Random(seed)
+
+    async def scenario(s: Session) -> None:
+        await s.create("t", 4, segment_bytes=str(BIG))
+        sizes: list[list[int]] = [[], [], [], []]
+        for _ in range(40):
+            index, batch = draw.randrange(4), s.batch(bytes(draw.choice([50, 30_000, 400_000])))
+            await s.produce("t", batch, index=index)
+            sizes[index].append(len(batch))
+        for _ in range(150):
+            offsets = [draw.choice([len(each), draw.randint(0, len(each))]) for each in sizes]
+            there = sum(min(BIG, sum(each[at:])) for each, at in zip(sizes, offsets, strict=True))
+            min_bytes = draw.choice([60, 20_000, 60_000, 500_000])
+            parts = [FetchPartition(n, -1, at, -1, -1, BIG) for n, at in enumerate(offsets)]
+            request = FetchRequest(
+                max_wait_ms=700, min_bytes=min_bytes, topics=[FetchTopic("t", s.ids["t"], parts)]
+            )
+            if draw.random() < 0.3:
+                s.hang_up()  # a new connection gets small responses at first
+            begun = s.now
+            await s.ask(request, FetchResponse)
+            if there >= min_bytes:
+                assert s.now - begun < 700, (offsets, min_bytes)
+            elif not any(sum(each[at:]) for each, at in zip(sizes, offsets, strict=True)):
+                assert s.now - begun >= 700
 
     calm(scenario)
 

@@ -172,7 +172,10 @@ class DelayedFetch:
 
     def _attempt(self) -> None:
         self._scheduled = False
-        if not self.finished and not self.reading and self._enough_waiting():
+        if self.finished or self.reading:
+            return
+        # A follower's offsets count only once they are looked at.
+        if self._min_bytes <= 1 or self._follower is not None or self._enough_waiting():
             self._answer(self.look(), late=False)
 
     def _time_over(self) -> None:
@@ -287,17 +290,25 @@ class DelayedFetch:
     # -- reading ---------------------------------------------------------------------------------
 
     def _enough_waiting(self) -> bool:
-        """A cheap estimate, without reading, of whether `min_bytes` are there."""
-        if self._min_bytes <= 1 or self._follower is not None:
-            return True
+        """Whether `min_bytes` are there, or cannot be counted without reading.
+
+        As in Kafka, what counts is what is there, up to each partition's limit. A response can have
+        less: a read ends with its segment, and a batch may not fit into the rest of the response.
+        """
         total = 0
         for partition in self.session.dirty:
             hosted = partition.hosted
-            if hosted is None or hosted.error():
+            if hosted is None or hosted.gone is not _NONE:
+                return True
+            if 0 <= partition.leader_epoch != hosted.replica.leader_epoch:
+                return True
+            if self._check_reader(hosted, partition) is not _NONE:
                 return True
             upper = self._upper(hosted)
-            if partition.offset > upper:
+            if partition.offset > hosted.log.written_offset:
                 return True
+            if partition.offset > upper:
+                continue
             try:
                 waiting = _bytes_waiting(hosted.log, partition.offset, upper)
             except (KafkaError, OSError):
@@ -366,6 +377,8 @@ class DelayedFetch:
                 look.enough = True
         if look.taken >= self._min_bytes and (look.taken or not look.remote):
             look.enough = True
+        elif look.taken and not look.enough:
+            look.enough = self._enough_waiting()
         return look
 
     def _not_here(self, partition: FetchPartition, error: ErrorCode) -> FetchResult:
