@@ -13,12 +13,24 @@ import io
 import os
 import sys
 from importlib import import_module
-from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, FileFinder
 from importlib.util import source_hash
+from types import ModuleType
 from typing import Final, NamedTuple
 
 SOURCE: Final = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 """The folder that holds the package `barnabas`."""
+
+
+class _Loader(ExtensionFileLoader):
+    """mypyc gives a module a second loader, for the path that it would have in mypyc's own layout.
+
+    Python 3.15 warns of that whenever it formats a traceback through the module.
+    """
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        module.__loader__ = self
 
 
 class Unit(NamedTuple):
@@ -70,7 +82,9 @@ class Unit(NamedTuple):
         folders = {name.rpartition(".")[0]: os.path.dirname(at) for name, at in places.items()}
         paths = {name: import_module(name).__path__ for name in folders}
         for name, path in paths.items():
-            path.insert(0, folders[name])
+            folder = folders[name]
+            sys.path_importer_cache[folder] = FileFinder(folder, (_Loader, EXTENSION_SUFFIXES))
+            path.insert(0, folder)
         try:
             import_module(f"{self.package}.{self.probe}")
         # A ValueError says that librt's binary interface has changed.

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+from importlib import import_module
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
@@ -57,6 +58,12 @@ def test_an_edit_of_a_constant_that_the_build_has_copied_is_not_hidden(copy: Pat
     with (copy.parent / "batch.py").open("a") as source:
         source.write("\nHEADER_SIZE = 62\n")
     assert ask(copy)[2] == "True"
+
+
+def test_each_module_has_the_loader_of_its_spec() -> None:
+    for name in (*native.KERNELS.modules(), *native.DATA_PATH.modules()):
+        module = import_module(name)
+        assert module.__loader__ == module.__spec__.loader, name
 
 
 def test_an_installation_with_only_bytecode_runs(copy: Path) -> None:
