@@ -15,7 +15,7 @@ from barnabas.cli.log.dump.files import UnknownFile, dump_file
 from barnabas.cli.log.dump.indexes import LogMap, dump_offset_index, dump_time_index, dump_txn_index
 from barnabas.cli.log.dump.items import Damage, Item, moment, text
 from barnabas.cli.log.dump.state import dump_producer_snapshot
-from barnabas.records.batch import BatchHeader, read_header, write_crc
+from barnabas.records.batch import read_header, write_crc
 from barnabas.records.builder import build_batch
 from barnabas.records.compression import Codec
 from barnabas.records.control import EndMarker, build_marker
@@ -150,8 +150,7 @@ def test_an_empty_clean_marker_is_one_of_an_older_release() -> None:
 
 def producers() -> bytearray:
     entry = ProducerEntry(77)
-    header = BatchHeader(0, 0, 0, 2, 0, 0, 4, 1000, 1000, 77, 3, 10, 5)
-    entry.add(header, 20, 1000)
+    entry.add(3, 10, 4, 20, 1000)
     return bytearray(encode_snapshot([entry]))
 
 

@@ -15,7 +15,7 @@ BUGS = (
         "if producer_id >= 0 and not log.producers.continues(",
         "if producer_id >= 0 or not log.producers.continues(",
         ("tests/server/datapath/test_no_work_per_batch.py::test_a_produce_request_and_its_round",),
-        "judge_sequence",
+        "append.py",
     ),
     Bug(
         "a varint may have too many bits",

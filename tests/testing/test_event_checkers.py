@@ -171,6 +171,22 @@ def test_an_assignment_that_is_reported_late_does_not_prove_membership() -> None
     assert rules(read_events(lines)) == {"owned twice"}
 
 
+def test_an_evicted_member_may_take_up_its_old_partitions_again() -> None:
+    """It rewinds after an aborted transaction, before it has learnt that it is out."""
+    mine = '"group":"g","partitions":[["t",0]]'
+    lines = [
+        f'{{"event":"assigned","client":"a","at":1,{mine},"generation":2}}',
+        f'{{"event":"assigned","client":"b","at":2,{mine},"generation":4}}',
+        f'{{"event":"revoked","client":"a","at":3,{mine}}}',
+        f'{{"event":"assigned","client":"a","at":4,{mine},"generation":2}}',
+        f'{{"event":"lost","client":"a","at":5,{mine}}}',
+    ]
+    assert rules(read_events(lines)) == set()
+    assert rules(read_events(lines[:-1])) == {"owned twice"}
+    lines[3] = lines[3].replace('"generation":2', '"generation":5')
+    assert rules(read_events(lines)) == {"owned twice"}
+
+
 def test_a_commit_without_an_answer_may_come_into_effect_behind_a_later_one() -> None:
     """That very offset, once its client has given up waiting."""
 

@@ -25,6 +25,12 @@ class _Tenure(NamedTuple):
     ended: float
     zombie: bool
     """Its owner was evicted, and noticed that only later or was killed first."""
+    generation: int | None
+
+    def is_stale_beside(self, other: _Tenure) -> bool:
+        """Whether an evicted owner only took up again what a generation before `other`'s gave it."""
+        mine, theirs = self.generation, other.generation
+        return self.zombie and mine is not None and theirs is not None and mine < theirs
 
 
 def check_ownership(events: list[Event]) -> list[Violation]:
@@ -87,7 +93,8 @@ def _in_time(events: list[Event]) -> list[Violation]:
         for tenure in tenures:
             open_ones = [one for one in open_ones if one.ended > tenure.begun]
             for other in open_ones:
-                if other.client != tenure.client and not other.zombie:
+                excused = other.zombie or tenure.is_stale_beside(other)
+                if other.client != tenure.client and not excused:
                     text = f"{place}: given to {tenure.client}, {other.client} has it still"
                     found.append(Violation("owned twice", text))
             open_ones.append(tenure)
@@ -96,7 +103,7 @@ def _in_time(events: list[Event]) -> list[Violation]:
 
 def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
     found: dict[tuple[str, Place], list[_Tenure]] = {}
-    open_ones: dict[tuple[str, str, Place], int] = {}
+    open_ones: dict[tuple[str, str, Place], Assigned] = {}
     unsure: dict[tuple[str, str], list[tuple[Place, int]]] = {}
     generations: dict[tuple[str, str], int] = {}
     newest: dict[str, int] = {}
@@ -106,7 +113,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
         if begun is not None:
             mine = found.setdefault((group, place), [])
             unsure.setdefault((group, client), []).append((place, len(mine)))
-            mine.append(_Tenure(client, begun, at, zombie))
+            mine.append(_Tenure(client, begun.at, at, zombie, begun.generation))
 
     def is_member(group: str, client: str, generation: int | None) -> None:
         """Record that the client is certainly a member, unless the generation is an old one."""
@@ -127,7 +134,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
             case Assigned():
                 is_member(event.group, event.client, event.generation)
                 for place in event.partitions:
-                    open_ones.setdefault((event.group, event.client, place), event.at)
+                    open_ones.setdefault((event.group, event.client, place), event)
             case Committed():
                 is_member(event.group, event.client, None)
             case Revoked() | Lost():
