@@ -55,9 +55,9 @@ PARTS = (
         "keyed-shapes",
         "Other shapes of keyed traffic",
         "keyed:shapes",
-        25,
-        "The keyed load with one thing changed, at 10,000 records/s unless a row names a rate. Both "
-        "sides have their defaults, so only Barnabas syncs. Consumers have fixed partitions. librdkafka "
+        30,
+        "The keyed load with one thing changed, at 10,000 records/s unless a row names a rate. Unless "
+        "a column says otherwise, only Barnabas syncs. Consumers have fixed partitions. librdkafka "
         "is driven from Python.",
     ),
     Part(

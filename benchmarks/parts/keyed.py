@@ -63,11 +63,14 @@ SHAPES = {
     ),
     "50 producers, 3,000/s": Load(3_000, producers=50),
     "lz4, 3,000/s": Load(3_000, settings={"compression.type": "lz4"}),
+}
+HARD_SHAPES = {
     "transactions of 100 ms, 2,000/s": Load(
         2_000, transactions=1, settings={"isolation.level": "read_committed"}
     ),
     "1,000 partitions": Load(partitions=1000),
 }
+"""These, TLS, and a reader that catches up are also measured in page-cache mode."""
 
 
 class Generator:
@@ -210,12 +213,15 @@ def shapes(run: Run) -> None:
         generator(java=False) as librdkafka,
     ):
         defaults = {"Barnabas": (ours, SYNCED), "Kafka": (kafka, PAGE_CACHE)}
-        for at, (title, load) in enumerate({"TLS": Load(settings=tls), **SHAPES}.items()):
-            _compare(run, java, defaults, _paced(title), load, 24 if at else 120)
-        for rate in (10_000, 2_500):
+        both = _both_modes(ours, kafka)
+        for at, (title, load) in enumerate({"TLS": Load(settings=tls), **HARD_SHAPES}.items()):
+            _compare(run, java, both, _paced(title), load, 24 if at else 120)
+        for rate, contenders in ((10_000, both), (2_500, defaults)):
             late = _paced(title := f"a reader catches up from disk, {rate:,}/s")
             late.append(Figure(f"{title}: that reader", "records/s", "backlog"))
-            _compare(run, java, defaults, late, Load(rate, backlog="yes"))
+            _compare(run, java, contenders, late, Load(rate, backlog="yes"))
+        for title, load in SHAPES.items():
+            _compare(run, java, defaults, _paced(title), load)
         _compare(run, librdkafka, defaults, _paced("librdkafka, 5,000/s"), Load(5_000))
 
 
