@@ -39,7 +39,8 @@ PARTS = (
         "capacity:replicated",
         12,
         "The same load on three nodes that share one machine and one disk, with three replicas of each "
-        "partition. CPU time is that of all three.",
+        "partition. CPU time is that of all three. Three JVMs are slow to warm up on two cores, so these "
+        "ratios do not carry over to nodes on machines of their own.",
     ),
     Part(
         "keyed",
@@ -58,7 +59,8 @@ PARTS = (
         30,
         "The keyed load with one thing changed, at 10,000 records/s unless a row names a rate. Unless "
         "a column says otherwise, only Barnabas syncs. Consumers have fixed partitions. librdkafka "
-        "is driven from Python.",
+        "is driven from Python. The late reader's backlog has 360,000 records, so 120,000 records/s "
+        "only says that it read them all within the round.",
     ),
     Part(
         "keyed-replicas",
