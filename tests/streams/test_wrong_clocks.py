@@ -79,6 +79,46 @@ def test_results_do_not_wait_for_a_partition_whose_clock_goes_wrong(minutes, cap
     assert ("in-0 stays far behind" if minutes < 0 else "far ahead") in caplog.text
 
 
+def copied(times, *, behind_ms=0, extracts=False, settings=None, **input_configs):
+    """Copies records whose times are so far ahead of the brokers' clock. Returns those that arrive."""
+    builder = StreamsBuilder()
+    extractor = (lambda _, time, __: time + 5) if extracts else None
+    builder.stream("in", **SERDES, timestamp_extractor=extractor).to("out", **SERDES)
+
+    async def scenario(sim):
+        await sim.create("in", 1, **input_configs)
+        await sim.create("out", 1)
+        app = sim.instance(builder.build(), settings)
+        now = app.host.ports.clock.wall_ms()
+        app.host.ports.clock.skew_ms -= behind_ms
+        rows = [(b"k", b"%d" % (now + time)) for time in times]
+        await sim.send("in", rows, timestamps_ms=[now + time for time in times])
+        app.start()
+        await asyncio.sleep(10)
+        assert app.error is None
+        return [int(value) - now for _, value in await sim.rows("out")]
+
+    return StreamWorld().run(scenario)
+
+
+@pytest.mark.parametrize("extracts", [False, True])
+@pytest.mark.parametrize("minutes", [30, 61, 24 * 60])
+@pytest.mark.parametrize("handler", [{}, {"deserialization.exception.handler": "log_and_continue"}])
+def test_an_application_whose_own_clock_is_behind_skips_nothing(minutes, extracts, handler):
+    times = [-3_000 * MINUTE, -2, -1, 0]
+    assert copied(times, behind_ms=minutes * MINUTE, extracts=extracts, settings=handler) == times
+
+
+def test_a_limit_that_the_user_has_set_goes_by_the_applications_clock():
+    with pytest.raises(AssertionError, match="TooFarAhead"):
+        copied([0], behind_ms=61 * MINUTE, settings={"timestamp.after.max.ms": 60 * MINUTE})
+
+
+def test_a_record_that_only_its_input_accepts_is_skipped():
+    times = [0, 9_000 * MINUTE, 1]
+    assert copied(times, message_timestamp_after_max_ms=str(2**62)) == [0, 1]
+
+
 def test_a_handler_that_the_user_has_named_decides_on_a_record_far_ahead():
     with pytest.raises(AssertionError, match="TooFarAhead"):
         run(

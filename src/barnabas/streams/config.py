@@ -120,6 +120,8 @@ class Settings:
     restore: ConsumerSettings
     producer_client: ClientConfig
     producer: ProducerConfig
+    limits_timestamps: bool = False
+    """Whether the user has set `timestamp.after.max.ms`."""
 
     def for_subtraction(self) -> Settings:
         """The settings for a topology that regroups a table.
@@ -173,7 +175,8 @@ def streams_settings(
     if "deserialization_exception_handler" in of_task:
         task = task.with_chosen_handler()
     topics = {n[6:]: _text(given.pop(n)) for n in list(given) if n.startswith("topic.")}
-    return _with_clients(streams, task, topics, given)
+    limits = of_task.get("timestamp_after_max_ms") is not None
+    return replace(_with_clients(streams, task, topics, given), limits_timestamps=limits)
 
 
 def split_address(name: str, address: str) -> tuple[str, int]:

@@ -106,7 +106,11 @@ class GlobalState:
                 origins.wipe()
         stores = {log.name: log.store for log in self.changelogs}
         self.executor = GlobalExecutor(
-            context.plan, stores, context.settings.task, context.clock.wall_ms()
+            context.plan,
+            stores,
+            context.settings.task,
+            context.clock.wall_ms(),
+            context.trusts_brokers,
         )
 
     def fits(self, topics: Topics) -> bool:

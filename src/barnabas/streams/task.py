@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from typing import Final, NamedTuple
@@ -80,6 +80,12 @@ class TaskContext:
     changelogs: PartitionReader
     collector: RecordCollector
     placement: Placement
+    own_time_limit: set[str] = field(default_factory=set)
+    """The inputs whose `message.timestamp.after.max.ms` is set for the topic alone."""
+
+    def trusts_brokers(self, topic: str) -> bool:
+        """Whether a timestamp in this topic proves that the brokers accept results of that time."""
+        return not self.settings.limits_timestamps and topic not in self.own_time_limit
 
 
 class Task:
@@ -169,6 +175,7 @@ class Task:
             global_stores=global_stores,
             metadata={topic: at.metadata for (topic, _), at in self.committed.items()},
             ordering=Ordering(dataflow.timing, dataflow.in_order, self._sorters, absent),
+            trusts_brokers=context.trusts_brokers,
         )
         self.state = TaskState.RUNNING
 

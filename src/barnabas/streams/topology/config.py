@@ -39,7 +39,8 @@ class TaskConfig:
     partition that stays further behind does not hold it back."""
     timestamp_after_max_ms: int | None = None
     """A record whose time is further ahead of the wall clock goes to the deserialization handler.
-    None: the limit is an hour, as on brokers, and such a record does not stop the application."""
+    None: the limit is an hour, as on brokers, and such a record does not stop the application. A
+    timestamp that the brokers have accepted is then within the limit, whatever this clock shows."""
 
     @property
     def ahead_limit_ms(self) -> int:
@@ -65,16 +66,6 @@ class KeysAsRead(TaskConfig):
     would go to another partition than the one that has its state. Keys are made from values, so
     those of stores and repartition topics are written in the same way.
     """
-
-    @property
-    def ahead_limit_ms(self) -> int:
-        """`timestamp_after_max_ms`, or its default."""
-        given = self.timestamp_after_max_ms
-        return max(3_600_000, self.timestamp_skew_max_ms) if given is None else given
-
-    def with_chosen_handler(self) -> TaskConfig:
-        """The user has named a deserialization handler, so it also decides on records far ahead."""
-        return replace(self, timestamp_after_max_ms=self.ahead_limit_ms)
 
     @property
     def keys_as_read(self) -> bool:

@@ -54,12 +54,14 @@ class TaskExecutor:
         global_stores: GlobalExecutor | None = None,
         metadata: Mapping[str, str] | None = None,
         ordering: Ordering | None = None,
+        trusts_brokers: Callable[[str], bool] | None = None,
     ) -> None:
         self._sub = sub = {**plan.subtopologies, **plan.global_subtopologies}[subtopology_id]
         self._ordering = ordering or Ordering(Timing(plan, sorts=False))
         timing = self._ordering.timing
         self._task = task = Task(plan, sub, partition, config, timing)
         task.now_ms = self._opened_ms = now_ms
+        task.trusts_brokers = trusts_brokers or task.trusts_brokers
         self.cache_max_bytes = config.statestore_cache_max_bytes
         self._merge = Merge(timing, self._new_queue)
         self._work: Work | None = None
@@ -482,13 +484,20 @@ class GlobalExecutor:
     """Keeps the global stores up to date. Every update is written to its backend at once."""
 
     def __init__(
-        self, plan: Plan, backends: Mapping[str, Backend], config: TaskConfig, now_ms: int
+        self,
+        plan: Plan,
+        backends: Mapping[str, Backend],
+        config: TaskConfig,
+        now_ms: int,
+        trusts_brokers: Callable[[str], bool] | None = None,
     ) -> None:
         self.stores: dict[str, Any] = {}
         """Read-only views by name."""
         self._executors: dict[object, TaskExecutor] = {}
         for sub in plan.global_subtopologies.values():
-            executor = TaskExecutor(plan, sub.id, 0, backends, config, now_ms)
+            executor = TaskExecutor(
+                plan, sub.id, 0, backends, config, now_ms, trusts_brokers=trusts_brokers
+            )
             self._executors[sub.sources[0].topic] = executor
             self.stores |= {name: executor.store(name) for name in sub.stores}
 

@@ -110,6 +110,9 @@ class Task:
         self.survives_errors = config.processing_exception_handler is not log_and_fail
         """False if an exception in a step ends the task, so that nothing of it is committed."""
         self.now_ms = 0
+        self._accepted_ms = 0
+        self.trusts_brokers: Callable[[str], bool] = lambda _topic: False
+        """Whether the timestamps of a topic's records go to `note_accepted`."""
         self.topic: str | None = None
         self.row = NO_ROW
         self.headers: Headers = ()
@@ -156,10 +159,19 @@ class Task:
         """A serde bound to one of the application's own topics."""
         return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part)
 
+    def note_accepted(self, timestamp: int) -> None:
+        """The brokers have stored a record with this timestamp, under their default limit.
+
+        If it looks too far ahead from here, either this machine's clock is behind theirs, or they
+        have no limit. In both cases they accept its results too, so it must not be skipped.
+        """
+        if self.now_ms + self.config.ahead_limit_ms < timestamp < YEAR_9999_MS:
+            self._accepted_ms = max(self._accepted_ms, timestamp)
+
     def check_timestamp(self, timestamp: int) -> None:
-        """Raise `TooFarAhead`."""
+        """Raise `TooFarAhead` for a timestamp that brokers would refuse in the results."""
         given = self.config.timestamp_after_max_ms
-        if timestamp > self.now_ms + self.config.ahead_limit_ms:
+        if timestamp > max(self.now_ms, self._accepted_ms) + self.config.ahead_limit_ms:
             error = TooFarAhead(
                 f"The timestamp {time_text(timestamp)} is further ahead of the clock than "
                 "timestamp.after.max.ms allows. Check its unit (milliseconds) and the clock of "
@@ -174,7 +186,7 @@ class Task:
         if self.timing.uses_time and (count := self._count_warning(f"{origin} is ahead")):
             log.warning(
                 "A record of %s in task %s has the time %s, far ahead of %s (%d so far). It is "
-                "processed, but does not move the watermark. Check its producer's clock. If such "
+                "processed, but does not move the watermark. Check the clocks. If such "
                 "times are right, raise timestamp.skew.max.ms.",
                 *(origin, self.id, time_text(timestamp), reference, count),
             )
