@@ -6,6 +6,7 @@ import random
 import threading
 from datetime import UTC, datetime
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
@@ -74,6 +75,36 @@ def test_the_default_timeout_begins_when_the_group_is_joined(topic, monkeypatch)
     assert len(asyncio.run(main())) == 2
 
 
+@pytest.mark.slow
+def test_a_job_with_a_short_timeout_reads_from_a_node_with_the_default_delay():
+    async def with_asyncio():
+        async with topic.consumer(barnabas.Consumer, group_id="other") as consumer:
+            return await consumer.get_many(timeout_ms=2_000)
+
+    with Broker({**FAST, "group.initial.rebalance.delay.ms": 3_000}) as broker:
+        topic = Topic(broker)
+        topic.send(0)
+        with topic.consumer() as consumer:
+            assert consumer.get_many(timeout_ms=0) == []
+            assert not consumer.assignment(), "a timeout of 0 has waited"
+            assert numbers(consumer.get_many(timeout_ms=2_000)) == [0]
+        assert numbers(asyncio.run(with_asyncio())) == [0]
+
+
+@pytest.mark.parametrize(("found", "rounds"), [(False, [200, 200]), (True, [4_000, 200])])
+def test_a_timeout_is_extended_only_once_and_only_by_a_coordinator(monkeypatch, found, rounds):
+    now = [0]
+    pause = SimpleNamespace(wait=lambda seconds: now.append(now[-1] + round(seconds * 1000)))
+    monkeypatch.setattr(joining, "Latch", lambda: pause)
+    clock = SimpleNamespace(monotonic_ms=lambda: now[-1])
+    wait = joining.Joining(clock, "group", lambda: False, lambda: found)
+    wait.begin()
+    for expected in rounds:
+        began = now[-1]
+        assert wait.timeout_blocking(200, lambda: True) == 0
+        assert now[-1] - began == expected
+
+
 @pytest.mark.parametrize(
     ("join_wait_ms", "timeout_ms", "said"),
     [(50, None, "has not given this consumer partitions yet"), (10**9, 1, "Leave timeout_ms out")],
@@ -82,6 +113,7 @@ def test_a_consumer_that_gets_no_partitions_says_so(
     monkeypatch, caplog, join_wait_ms, timeout_ms, said
 ):
     monkeypatch.setattr(joining, "JOIN_WAIT_MS", join_wait_ms)
+    monkeypatch.setattr(joining, "FIRST_REBALANCE_MS", 50)
     monkeypatch.setattr(joining, "DEFAULT_TIMEOUT_MS", 1)
     with (
         Broker({**FAST, "group.initial.rebalance.delay.ms": 300_000}) as broker,

@@ -250,6 +250,7 @@ class Consumer(ConsumerBase[K, V]):
             max_records: The most events to return. The default is `max.poll.records`.
             timeout_ms: How long to wait for the first event before returning an empty list. The
                 default is 1 s, from when the consumer has joined its group or has tried for 10 s.
+                Any other value but 0 also waits out the 3 s of a new group's first rebalance.
             min_records: Wait up to `timeout_ms` for this many events, not only for the first. They
                 are gathered within `prefetch.bytes`.
 

@@ -190,6 +190,11 @@ class Engine:
         self._member.feed(Subscribed(self.topics))
         self._watch_now.set()
 
+    def has_coordinator(self) -> bool:
+        """Whether it is a member of a classic group whose coordinator has been found."""
+        core = None if (member := self._member) is None else member.core
+        return isinstance(core, ClassicMember) and core.has_coordinator
+
     def _new_member(self) -> Core:
         assert self.config.group_id is not None
         config = self.config.membership(self.config.group_id)

@@ -103,7 +103,13 @@ class ConsumerRuntime:
         decode = None if setup.decoder is None else setup.decoder.decode
         self.reader = RecordReader(self.engine, self.soon, decode)
         engine = self.engine
-        self.joining = Joining(self.ports.clock, setup.config.group_id, lambda: engine.has_joined)
+        is_classic = setup.config.group_protocol == "classic"
+        self.joining = Joining(
+            self.ports.clock,
+            setup.config.group_id,
+            lambda: engine.has_joined,
+            engine.has_coordinator if is_classic else None,
+        )
 
     @property
     def subscription(self) -> tuple[str | None, frozenset[str]]:

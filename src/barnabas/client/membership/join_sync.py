@@ -129,6 +129,11 @@ class JoinSyncMember(ABC):
         return min(times) if times and self._coordinator else None
 
     @property
+    def has_coordinator(self) -> bool:
+        """Whether the coordinator has been found, and not lost since."""
+        return self._coordinator
+
+    @property
     def commits_as(self) -> tuple[str, int]:
         """Member id and generation to commit with; no id while it is in no generation."""
         if self.generation < 0:
