@@ -53,6 +53,18 @@ def test_sqlites_file(text):
     assert parse_url(f"jdbc:sqlite:{text}").database == "a b.db"
 
 
+@pytest.mark.parametrize("start", ["12/", "12,", "/", "5432/shop/"])
+def test_a_password_that_begins_like_a_port_is_hidden(start):
+    text, secrets = f"postgresql://ada:{start}Zqxj=Wvkz@db/shop", Secrets({})
+    secrets.resolve({"connection.url": text})
+    assert "Zqxj" not in secrets.redact(f"can't connect to {text}") + without_url_passwords(text)
+
+
+def test_an_at_sign_in_a_parameter_hides_nothing():
+    text = "jdbc:postgresql://db:5432/shop?user=ada@server"
+    assert without_url_passwords(text) == text
+
+
 @pytest.mark.parametrize("scheme", ["jdbc:postgresql:", "jdbc:mysql:", "jdbc:mariadb:", "mysql:"])
 def test_no_part_of_a_password_is_in_a_message_or_taken_for_a_name(scheme):
     """A driver's errors quote the host, the user and the database."""

@@ -30,7 +30,10 @@ _URL_PASSWORD: Final = re.compile(
     r"(://[^/:@\s]{0,200}:)[^/\s]{1,500}@|(password=)\S+", re.IGNORECASE
 )
 """Finds the passwords of URLs in any text."""
-_BEFORE_HOST: Final = re.compile(r"://[^/:?\s]{0,200}:(?!\d*[/?,][^@]*=)(.{1,500})@", re.DOTALL)
+_BEFORE_HOST: Final = re.compile(
+    r"://[^/:?\s]{0,200}:(?!\d*(?:[/,][^@?;&(]*)?[?;&(][^@]*=)(.{1,500})@", re.DOTALL
+)
+"""`://user:password@`, but not `://host:5432/shop?user=ada@server`, whose @ is in a parameter."""
 _IN_PARAMETER: Final = re.compile(r"(?:password|pwd)\s*=([^&]+(?:&[^&=]*(?=&|$))*)", re.IGNORECASE)
 """What follows an & and is no NAME=VALUE is the rest of the password."""
 _WITHOUT_SCHEME: Final = re.compile(r"(?:[\w.:-]+,\s*)*?([\w.%-]+:.+@[\w.:\[\]-]+(?:[/,]\S*)?)")
