@@ -3,6 +3,7 @@
 import itertools
 import signal
 import subprocess
+from contextlib import closing
 
 import psycopg2
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from barnabas.connect import ConnectError
 from tests.interop.connect.capturing import Database
 from tests.interop.connect.databases import USER, Postgres
+from tests.interop.connect.pooler import pooled
 from tests.interop.connect.versions import PostgresOfVersion
 from tests.support.waiting import eventually
 
@@ -86,6 +88,35 @@ def test_each_remedy_for_a_table_without_a_key_works(db, remedy):
         db.run(str(caught.value).partition("or run ")[2].partition(". ")[0])
     with db.capture(**config):
         assert can_write(db)
+
+
+@pytest.mark.parametrize("listed", ["public.first", r"public\.First"])
+def test_a_list_of_names_leaves_all_other_tables_alone(db, listed):
+    db.run("CREATE TABLE first (id int PRIMARY KEY)", "CREATE TABLE keyless (id int)")
+    with db.capture(table_include_list=listed) as source:
+        db.read(source)
+        db.run("CREATE TABLE t (id int)", "DELETE FROM keyless", "INSERT INTO first VALUES (1)")
+        assert can_write(db)
+        assert rows(db.read(source)) == [{"id": 1}]
+    db.run("CREATE TABLE second (id int PRIMARY KEY)")
+    with db.capture(source.offsets, table_include_list="public.(first|second)") as source:
+        db.read(source)
+        db.run("INSERT INTO second VALUES (2)")
+        assert {"id": 2} in rows(db.read(source))
+        assert can_write(db)
+
+
+def test_a_pooler_that_cant_stream_is_named_and_its_session_stays_as_it_was(db):
+    db.run("CREATE TABLE t (id int PRIMARY KEY)")
+    with pooled(db.server, db.name) as port:
+        capture = db.capture(database_port=str(port), database_dbname="pool")
+        with pytest.raises(ConnectError, match="PostgreSQL itself"), capture as source:
+            source.read()
+        with closing(psycopg2.connect(db.dsn, port=port, dbname="pool")) as connection:
+            (cursor := connection.cursor()).execute(
+                "SELECT name FROM pg_settings WHERE source = 'session'"
+            )
+            assert {name for (name,) in cursor} <= {"client_encoding"}
 
 
 def test_a_new_table_is_published_only_once_it_has_a_key(db, caplog):

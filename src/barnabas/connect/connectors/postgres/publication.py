@@ -20,6 +20,9 @@ from barnabas.connect.connectors.postgres.settings import identity_rules
 from barnabas.connect.connectors.postgres.tables import TableInfo, literal, quoted
 from barnabas.connect.errors import ConnectError
 
+_MODE: Final = "publication.autocreate.mode"
+_SIGNATURE: Final = "Barnabas reads it through the slot"
+"""The start of the comment on a publication that this connector has created."""
 _USER_TABLES: Final = """
     SELECT c.oid, nspname, relname, relkind = 'p', relpersistence = 'p',
         CASE WHEN relispartition THEN ARRAY(
@@ -56,13 +59,13 @@ class Publication:
         self._config, self._log = config, context.log
         self._selection, self._catalog = selection, catalog
         self.name: str = config["publication.name"]
-        self._mode: str = config["publication.autocreate.mode"]
         found = catalog.rows(
-            "SELECT puballtables, (to_jsonb(p) ->> 'pubviaroot')::bool FROM pg_publication p"
-            " WHERE pubname = %s",
+            "SELECT puballtables, (to_jsonb(p) ->> 'pubviaroot')::bool,"
+            " obj_description(oid, 'pg_publication') FROM pg_publication p WHERE pubname = %s",
             self.name,
         )
         self.exists = bool(found)
+        self._mode = self._chosen_mode((found[0][2] or "") if found else None)
         self._warned: set[Blocked] = set()
         self._waiting: list[TableInfo] = []
         """The tables that can't be added yet. They are tried again when they change, or at a start."""
@@ -80,8 +83,25 @@ class Publication:
                 "(publish_via_partition_root = true)"
             )
 
+    def _chosen_mode(self, comment: str | None) -> str:
+        """The mode that the config names, or else the one that publishes no more than it needs.
+
+        A publication of all tables blocks the writes to every table that lacks a key, also to those
+        that are created later. Its one advantage is that it has each change of a future table. So
+        a config that lists its tables by name gets a publication of just these. That publication
+        grows with the list, whatever the list becomes. `comment` is None if there is none yet.
+        """
+        if self._config.raw.get(_MODE, "").strip():
+            return str(self._config[_MODE])
+        if comment is not None:
+            return "filtered" if comment.startswith(_SIGNATURE) else "all_tables"
+        listed = self._selection.lists["table", "include"]
+        names = {f"{each.schema}.{each.name}".lower() for each in self._existing()}
+        is_by_name = all(each.text.replace("\\.", ".").lower() in names for each in listed)
+        return "filtered" if listed and is_by_name else "all_tables"
+
     def _signature(self, prefix: str) -> str:
-        return f"Barnabas reads it through the slot {self._config['slot.name']} for {prefix}"
+        return f"{_SIGNATURE} {self._config['slot.name']} for {prefix}"
 
     def check_slot_is_ours(self) -> None:
         """For a connector without an offset: the slot may be that of one that is stopped."""

@@ -65,7 +65,8 @@ SETTINGS: Final = (
     choice(
         "publication.autocreate.mode",
         "all_tables filtered no_tables disabled",
-        "Which tables a new publication has.",
+        "Which tables a new publication has. If this is not set and table.include.list only names "
+        "existing tables, it is filtered.",
     ),
     Setting(
         "publish.via.partition.root", "boolean", False, "Send partitions under their table's name."
