@@ -4,13 +4,13 @@ import os
 import random
 import threading
 from contextlib import suppress
+from pathlib import Path
 
 import psycopg2
 import pymysql
 import pytest
 
 from barnabas.connect.errors import Unavailable
-from benchmarks.harness.processes import resident_mb
 from tests.connect.connectors.sql_checks import AUTO, UPSERT
 from tests.connect.workers import unique
 from tests.interop.connect import capturing
@@ -139,6 +139,11 @@ def test_capture_goes_on_inside_a_transaction_on_a_promoted_replica(kind):
             assert [each.key["id"] for each in records + db.read(source)] == list(range(6))
 
 
+def own_memory_mb():
+    """Without the child processes, because the database server is one of them."""
+    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+
 def test_a_transaction_of_a_million_rows_takes_no_more_memory_than_a_small_one(kind):
     def peak_with(rows):
         digits = " UNION ".join(f"SELECT {n} n" for n in range(10))
@@ -147,7 +152,7 @@ def test_a_transaction_of_a_million_rows_takes_no_more_memory_than_a_small_one(k
         peak = 0
         while rows:
             rows -= len(eventually(source.task.poll)) - 1  # the last is the offset
-            peak = max(peak, resident_mb(os.getpid()))
+            peak = max(peak, own_memory_mb())
         return peak
 
     with kind() as server:

@@ -1,5 +1,9 @@
 """Generated tables, changes and DDL for MySQL and MariaDB."""
 
+import re
+
+_GARBLED_DEFAULT = re.compile(r"\\|😀| '$")
+"""Debezium keeps a default's escapes and padding, and the catalog has no emoji. See the manual."""
 TEXTS = ("''", "'a'", "'é€ \"q\" \\\\ \\n'", "'trailing  '")
 BYTES = ("''", "x'00'", "x'61ff00'")
 TYPES = {
@@ -80,7 +84,7 @@ def history(chance, more=()):
     def column(name, kind):
         text = f"{name} {kind} {chance.choice(('NULL', 'NOT NULL'))}"
         if kind in TYPES and chance.random() < 0.4:
-            plain = [each for each in types[kind] if "\\" not in each]  # Debezium keeps escapes
+            plain = [each for each in types[kind] if not _GARBLED_DEFAULT.search(each)]
             text += f" DEFAULT {chance.choice(plain)}"
         return text
 

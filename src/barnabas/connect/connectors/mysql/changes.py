@@ -189,6 +189,8 @@ class Changes:
         if statement.kind == "rows":
             self._check_unlogged(statement, captured, f"{transaction.place[0]}:{event[3]}")
             return []
+        for name in captured:
+            self._server.wait_for_ddl(name)
         self.tables.check_renames(statement)
         self.tables.forget()
         self.incremental.chunk = None

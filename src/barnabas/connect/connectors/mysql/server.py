@@ -243,6 +243,14 @@ class Server(Connection):
         """The tables that the config selects."""
         return list(filter(self.captures, self.tables()))
 
+    def wait_for_ddl(self, name: Name) -> None:
+        """MySQL logs DDL a moment before its catalog shows it. A query of the table waits for that."""
+        try:
+            self.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")
+        except pymysql.Error as error:
+            if error.args[0] not in range(1000, 2000):  # not the server's answer about this table
+                raise
+
     def describe(self, name: Name) -> TableInfo | None:
         """None if the table is gone, or hidden from the user."""
 

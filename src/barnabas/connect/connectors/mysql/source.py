@@ -15,13 +15,14 @@ from itertools import islice
 from typing import Any, ClassVar, Final
 
 from barnabas.connect.config import JAVA, Config
-from barnabas.connect.connector import Context, Polled, Source
+from barnabas.connect.connector import Context, Polled
 from barnabas.connect.connectors.capture.jobs import DEBEZIUMS_JOBS, Jobs, snapshot_is_due
 from barnabas.connect.connectors.capture.large_offsets import PART, LargeField, is_packed
 from barnabas.connect.connectors.capture.notices import Notices
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
+from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.mysql.binlog import MALFORMED, Place
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
 from barnabas.connect.connectors.mysql.connection import (
@@ -47,7 +48,7 @@ from barnabas.connect.connectors.mysql.snapshots import Snapshot, snapshot_query
 from barnabas.connect.connectors.mysql.transactions import Assembler, Transaction
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.patterns import check_own_topics
-from barnabas.connect.records import Batch, Position, Record
+from barnabas.connect.records import Position, Record
 from barnabas.host.clock import monotonic_ms, wall_ms
 
 _SAMPLE_MS: Final = 1000
@@ -57,7 +58,7 @@ _NO_ROWS: Final = ("no_data", "schema_only", "never", *_RECOVERY)
 _LARGE_FIELDS: Final = ("sent", "incremental", "counts")
 
 
-class MySqlSource(Source):
+class MySqlSource(CaptureSource):
     """One task reads one server, MySQL or MariaDB. In the lists, SCHEMA is the database.
 
     The key is the primary key, or else the first unique index whose columns are NOT NULL. Masks and
@@ -378,14 +379,6 @@ class MySqlSource(Source):
             n: text for n, text in state.items() if text is not None
         }
         return offset if self._snapshot is None else offset | {"snapshot": True}
-
-    def _checkpoint(self) -> Batch:
-        self._offset = self._position()
-        return Batch("", [], source_partition=self._partition, source_offset=self._offset)
-
-    def _store(self, offset: Position) -> None:
-        self.context.store(self._partition, offset)
-        self._offset = offset
 
 
 class MariaDbSource(MySqlSource):

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from barnabas import __version__
 from barnabas.connect.config import BARNABAS, JAVA, Config, matches
-from barnabas.connect.connector import Context, Polled, Source, SourceOffsets
+from barnabas.connect.connector import Context, Polled, SourceOffsets
 from barnabas.connect.connectors.capture.events import Table, times
 from barnabas.connect.connectors.capture.jobs import DEBEZIUMS_JOBS, Job, Jobs, snapshot_is_due
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells
@@ -23,6 +23,7 @@ from barnabas.connect.connectors.capture.output import Output, obey_signal
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
+from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.postgres import pgoutput
 from barnabas.connect.connectors.postgres.catalog import Catalog, Published
 from barnabas.connect.connectors.postgres.connection import explained, psycopg2
@@ -65,7 +66,7 @@ from barnabas.connect.connectors.postgres.tables import TableInfo, literal, quot
 from barnabas.connect.connectors.postgres.upgrades import after_upgrade
 from barnabas.connect.errors import ConnectError, DataError, Unavailable
 from barnabas.connect.patterns import check_own_topics
-from barnabas.connect.records import Batch, Position, Record
+from barnabas.connect.records import Position, Record
 from barnabas.host.clock import monotonic_ms, wall_ms
 
 MAX_POLL_BYTES: Final = 16 << 20
@@ -80,7 +81,7 @@ _WAY_OUT: Final = (
 )
 
 
-class PostgresSource(Source):
+class PostgresSource(CaptureSource):
     """One task reads one database.
 
     Snapshot and stream both follow the publication's column lists and row filters. In mode
@@ -456,14 +457,6 @@ class PostgresSource(Source):
         }
         offset |= {name: text for name, text in state.items() if text is not None}
         return offset if self._snapshot is None else offset | {"snapshot": True}
-
-    def _checkpoint(self) -> Batch:
-        self._offset = self._position()
-        return Batch("", [], source_partition=self._partition, source_offset=self._offset)
-
-    def _store(self, offset: Position) -> None:
-        self.context.store(self._partition, offset)
-        self._offset = offset
 
     def _facts(self, table: Table | None, time_us: int, snapshot: str) -> dict[str, Any]:
         progress = self._progress
