@@ -1,7 +1,8 @@
-"""Mends three habits of asyncio's event loop for Windows that a server can't live with.
+"""Mends four habits of asyncio's event loop for Windows that a server can't live with.
 
 - It closes a listening socket for good when one `accept` fails, which any client causes by resetting
   its connection early.
+- It prints a traceback for a connection that is accepted in the turn in which its server closes.
 - It closes a connection with `shutdown`, which raises if the peer has reset it. That prints a
   traceback, and the socket is never closed.
 - It reads ahead into a buffer of its own, and hands all of it to a `BufferedProtocol`, also after
@@ -52,6 +53,12 @@ if sys.platform == "win32":
                         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     return connection, address
 
+    class _Loop(asyncio.ProactorEventLoop):
+        def _make_socket_transport(self, sock: socket.socket, *args: Any, **named: Any) -> Any:
+            if (server := named.get("server")) is not None and not server.sockets:
+                return sock.close()
+            return super()._make_socket_transport(sock, *args, **named)  # type: ignore[misc]
+
     def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """asyncio waits for each `accept` in a task of its own too, whose error nobody retrieves."""
         if "accept_coro" not in repr(context.get("future")):
@@ -59,7 +66,7 @@ if sys.platform == "win32":
 
     def new_loop() -> asyncio.AbstractEventLoop:
         """A loop whose servers keep listening."""
-        loop = asyncio.ProactorEventLoop(_Proactor())
+        loop = _Loop(_Proactor())
         loop.set_exception_handler(_report)
         return loop
 
