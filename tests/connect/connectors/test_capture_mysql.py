@@ -17,7 +17,11 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.interop
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, note text)"
-SERVERS = {"mysql": MySql, "mariadb": MariaDb, "no-gtids": lambda: MySql("--gtid-mode=OFF")}
+SERVERS = {
+    "mysql": MySql,
+    "mariadb": MariaDb,
+    "no-gtids": lambda: MySql("--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"),
+}
 
 
 @pytest.fixture(

@@ -2,8 +2,9 @@
 
     python -m tests.host.systems.portable [FOLDER ...]
 
-Simulated tests are left out, since they give the same results everywhere. So are those that need
-outside programs, and those that use a feature of Linux to provoke or observe something.
+Simulated tests are left out, since they give the same results everywhere, unless they compare the
+simulator with the real system. Also left out are those that need outside programs, and those that
+use a feature of Linux to provoke or observe something.
 """
 
 import inspect
@@ -43,7 +44,7 @@ NOT_ON_WINDOWS = {
         "test_an_admin_that_is_cancelled_in_a_call_leaves_nothing",
     ),
     "It limits or measures its node through a shell and /proc.": (
-        "tests/server/hostile/test_server",
+        *("tests/server/hostile/test_server", "test_kernel_forms.py"),
     ),
     "It expects the text of a POSIX error.": ("keystore /nowhere.p12 cannot be used",),
     "It replaces a file that the node reads all the time.": (
@@ -83,7 +84,8 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if item.path.parent.name == "systems":
             continue
-        if item.get_closest_marker("slow"):
+        is_simulated = item.get_closest_marker("simulated") and "conformance" not in item.path.name
+        if item.get_closest_marker("slow") or is_simulated:
             item.add_marker(pytest.mark.soak)
         elif reason := _reason(item):
             item.add_marker(pytest.mark.skip(reason))
@@ -92,7 +94,7 @@ def pytest_collection_modifyitems(items):
 if __name__ == "__main__":
     given = sys.argv[1:]
     folders = () if any(each.startswith("tests/") for each in given) else FOLDERS
-    options = ("-p", __spec__.name, "-m", "not (interop or soak or simulated)")
+    options = ("-p", __spec__.name, "-m", "not (interop or soak)")
     # Windows' event loop closes a socket one turn later than the others, often after its test.
     lenient = ("-W", "ignore::ResourceWarning") if ON_WINDOWS else ()
     sys.exit(pytest.main([*options, *lenient, *folders, *given]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Callable, Coroutine
 from functools import partial
 from random import Random
@@ -259,9 +260,9 @@ def test_listener_close_keeps_connections(run: Runner) -> None:
 def test_refusals(run: Runner) -> None:
     async def case(server: Network, client: Network, host: str) -> None:
         listener = await server.listen(host, 0, Recorder)
-        with pytest.raises(OSError, match="in use"):
+        with pytest.raises(OSError, match=rf" {errno.EADDRINUSE}\]"):
             await server.listen(host, listener.address[1], Recorder)
-        with pytest.raises(OSError, match="assign requested address"):
+        with pytest.raises(OSError, match=rf" {errno.EADDRNOTAVAIL}\]"):
             await server.listen("203.0.113.7", 0, Recorder)
         with pytest.raises(OSError):  # noqa: PT011 - resolvers word it differently
             await client.connect("no-such-host.invalid", 1, Recorder)

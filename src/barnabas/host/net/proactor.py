@@ -102,9 +102,17 @@ class Paced(asyncio.Protocol):
             self._transport.pause_reading()
 
     def _feed(self) -> None:
+        """An error of the protocol ends the connection, as it does on the other event loops."""
+        try:
+            self._hand_over()
+        except Exception as error:
+            cast(Any, self._transport)._fatal_error(error, "The protocol has failed")
+
+    def _hand_over(self) -> None:
         while self._held and not self._paused and not self._transport.is_closing():
             space = cast(memoryview, self._inner.get_buffer(-1))
-            size = min(len(space), len(self._held))
+            if not (size := min(len(space), len(self._held))):
+                raise RuntimeError("get_buffer() returned an empty buffer")
             space[:size] = self._held[:size]
             del space  # the protocol may resize the memory behind it
             self._held = self._held[size:]
@@ -121,11 +129,7 @@ class Paced(asyncio.Protocol):
             asyncio.get_running_loop().call_soon(self._catch_up)
 
     def _catch_up(self) -> None:
-        try:
-            self._feed()
-        except BaseException:
-            self._transport.abort()
-            raise
+        self._feed()
         if not self._held:
             self._transport.resume_reading()
 
