@@ -189,8 +189,11 @@ def test_a_null_under_an_unvalidated_not_null_stays_null(db):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("versions", [(17, 18), (18, 18), (14, 18)])
-def test_capture_goes_on_after_pg_upgrade_only_from_a_slot_that_it_kept(versions):
+@pytest.mark.parametrize(
+    ("versions", "is_kept"),
+    [*itertools.product([(17, 18), (18, 18)], [True, False]), ((14, 18), False)],
+)
+def test_capture_goes_on_after_pg_upgrade_only_from_a_slot_that_it_kept(versions, is_kept):
     with PostgresOfVersion(versions[0]) as server:
         db = Database(server)
         db.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1), (2)")
@@ -200,6 +203,8 @@ def test_capture_goes_on_after_pg_upgrade_only_from_a_slot_that_it_kept(versions
             db.read(source)
             offsets = source.commit()
             eventually(lambda: db.confirmed() >= offsets[0][1]["lsn_commit"])
+        if not is_kept:
+            db.drop_slot()
         server.process.send_signal(signal.SIGINT)
         server.process.wait()
         old = ("-b", server.bin, "-d", server.data.rename(server.folder / "old"))
@@ -211,7 +216,7 @@ def test_capture_goes_on_after_pg_upgrade_only_from_a_slot_that_it_kept(versions
         subprocess.run([server.bin / "pg_upgrade", *old, "-D", server.data, *options, "-N"], **run)
         server.start()
         config = {}
-        if versions[0] < 17:
+        if not is_kept:
             db.run(f"SELECT pg_create_logical_replication_slot('{db.name}', 'pgoutput')")
             with pytest.raises(ConnectError, match="trust_slot"), db.capture(offsets):
                 pass

@@ -20,9 +20,13 @@ from barnabas.connect.records import Position
 _KEEPS_SLOTS: Final = 170000
 _FIRST_RECORDS: Final = 0x140
 """`pg_upgrade` makes the slots after one checkpoint. A later slot follows at least one more."""
+_FIRST_RECORDS_WITH_CHECKSUMS: Final = 0x800
+"""With data checksums, the first connection to a database logs some pages of its catalog.
+`pg_upgrade` turns their images off, so each takes 48 bytes. For a later connection each takes 8 kB."""
 _SLOT_PLACE: Final = """
     SELECT mod(restart_lsn - '0/0', setting::int)
-        - 56 * (SELECT count(*) FROM pg_replication_slots WHERE restart_lsn < own.restart_lsn)
+        - 56 * (SELECT count(*) FROM pg_replication_slots WHERE restart_lsn < own.restart_lsn),
+        current_setting('data_checksums') = 'on' AND current_setting('full_page_writes') = 'on'
     FROM pg_replication_slots own, pg_settings WHERE slot_name = %s AND name = 'wal_segment_size'"""
 """Its place in its log file, without the record that each earlier slot has written."""
 
@@ -52,8 +56,9 @@ def after_upgrade(
     tables = catalog.describe([each for each in catalog.published() if each.oid in known])
     if slot.confirmed < stored["lsn_commit"] or not any(known[t.oid].is_of(t) for t in tables):
         return stored
-    ((place,),) = catalog.rows(_SLOT_PLACE, origin.slot)
-    kept = catalog.version >= _KEEPS_SLOTS and place is not None and place < _FIRST_RECORDS
+    ((place, logs_pages),) = catalog.rows(_SLOT_PLACE, origin.slot)
+    limit = _FIRST_RECORDS_WITH_CHECKSUMS if logs_pages else _FIRST_RECORDS
+    kept = catalog.version >= _KEEPS_SLOTS and place is not None and place < limit
     if not trust_slot and (not kept or "lsn_tx" in stored):
         raise ConnectError(
             f"the cluster seems upgraded, but the slot {origin.slot} is not one that pg_upgrade has "
