@@ -156,7 +156,7 @@ def test_a_call_that_has_timed_out_does_not_fail_the_next_attempt_too(broker):
 
 
 def hang_at_a_path(job):
-    if job.value.startswith(b"/"):
+    if Path(job.value.decode()).is_absolute():
         Path(job.value.decode()).touch()
         time.sleep(3600)
 

@@ -23,7 +23,7 @@ NEEDS_LINUX = re.compile(
     r"/proc/|strace|cgroup|unshare|preadv|cachestat|page_cache\.|127\.0\.0\.[2-9]"
 )
 NEEDS_POSIX = re.compile(
-    r"os\.(kill|fork|mkfifo|geteuid|getppid|nice)|\bfork|SIG[A-Z]|\.terminate\(|/bin/sh|/dev/|uvloop|chmod|st_mode"
+    r"os\.(kill|fork|mkfifo|openpty|geteuid|getppid|nice)|\bfork|SIG[A-Z]|\.terminate\(|/bin/sh|/dev/|uvloop|chmod|st_mode"
 )
 IMPORTS_POSIX = re.compile(
     r"^(import|from) (fcntl|resource|termios|pty|uvloop|gevent|numpy)\b", re.MULTILINE
@@ -53,6 +53,7 @@ NOT_ON_WINDOWS = {
     "Its programs send and expect signals.": (
         "tests/client/share/test_stopping.py",
         "tests/server/test_stopping.py",
+        "test_the_console_shows_and_resets_a_share_group",
     ),
     "Windows has no time of a file's last change of state.": (
         "in_a_new_container_is_no_copy[inode]",

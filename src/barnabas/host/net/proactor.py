@@ -12,8 +12,10 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import socket
 import sys
+import threading
 from contextlib import suppress
 from typing import Any, Final, cast
 
@@ -68,6 +70,10 @@ if sys.platform == "win32":
         """A loop whose servers keep listening."""
         loop = _Loop(_Proactor())
         loop.set_exception_handler(_report)
+        if threading.current_thread() is threading.main_thread():
+            # The loop is woken through a socket. If that is full, the loop wakes anyway, but
+            # Python would print a traceback for a Ctrl-C that comes just then.
+            signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
         return loop
 
 
