@@ -106,6 +106,16 @@ def test_a_list_of_names_leaves_all_other_tables_alone(db, listed):
         assert can_write(db)
 
 
+def test_a_capture_of_all_tables_starts_again_in_a_database_that_has_none_yet(db):
+    with db.capture() as source:
+        db.read(source)
+        offsets = source.commit()
+    with db.capture(offsets) as source:
+        assert db.read(source) == []
+        db.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+        assert [each.value["op"] for each in db.read(source)] == ["c"]
+
+
 def test_a_pooler_that_cant_stream_is_named_and_its_session_stays_as_it_was(db):
     db.run("CREATE TABLE t (id int PRIMARY KEY)")
     with pooled(db.server, db.name) as port:

@@ -50,6 +50,11 @@ def _refusal(blocked: Sequence[Blocked], cause: str) -> str:
     )
 
 
+def _is_own_list(all_tables: bool, comment: str | None) -> bool:
+    """Whether a publication lists its tables, and was created by this connector."""
+    return not all_tables and (comment or "").startswith(_SIGNATURE)
+
+
 class Publication:
     """The one that the config names. Methods raise psycopg2's errors and `ConnectError`."""
 
@@ -65,7 +70,7 @@ class Publication:
             self.name,
         )
         self.exists = bool(found)
-        self._mode = self._chosen_mode((found[0][2] or "") if found else None)
+        self._mode = self._chosen_mode(is_own_list=bool(found) and _is_own_list(*found[0][::2]))
         self._warned: set[Blocked] = set()
         self._waiting: list[TableInfo] = []
         """The tables that can't be added yet. They are tried again when they change, or at a start."""
@@ -83,18 +88,18 @@ class Publication:
                 "(publish_via_partition_root = true)"
             )
 
-    def _chosen_mode(self, comment: str | None) -> str:
+    def _chosen_mode(self, *, is_own_list: bool) -> str:
         """The mode that the config names, or else the one that publishes no more than it needs.
 
         A publication of all tables blocks the writes to every table that lacks a key, also to those
         that are created later. Its one advantage is that it has each change of a future table. So
         a config that lists its tables by name gets a publication of just these. That publication
-        grows with the list, whatever the list becomes. `comment` is None if there is none yet.
+        grows with the list, whatever the list becomes.
         """
         if self._config.raw.get(_MODE, "").strip():
             return str(self._config[_MODE])
-        if comment is not None:
-            return "filtered" if comment.startswith(_SIGNATURE) else "all_tables"
+        if self.exists:
+            return "filtered" if is_own_list else "all_tables"
         listed = self._selection.lists["table", "include"]
         names = {f"{each.schema}.{each.name}".lower() for each in self._existing()}
         is_by_name = all(each.text.replace("\\.", ".").lower() in names for each in listed)
