@@ -98,8 +98,9 @@ def test_a_list_of_names_leaves_all_other_tables_alone(db, listed):
         db.run("CREATE TABLE t (id int)", "DELETE FROM keyless", "INSERT INTO first VALUES (1)")
         assert can_write(db)
         assert rows(db.read(source)) == [{"id": 1}]
+        offsets = source.commit()
     db.run("CREATE TABLE second (id int PRIMARY KEY)")
-    with db.capture(source.offsets, table_include_list="public.(first|second)") as source:
+    with db.capture(offsets, table_include_list="public.(first|second)") as source:
         db.read(source)
         db.run("INSERT INTO second VALUES (2)")
         assert {"id": 2} in rows(db.read(source))

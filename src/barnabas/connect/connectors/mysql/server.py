@@ -25,6 +25,8 @@ from barnabas.connect.connectors.mysql.gtids import Gtids, parse_gtids
 from barnabas.connect.connectors.mysql.settings import SYSTEM_DATABASES
 from barnabas.connect.errors import ConnectError
 
+_SERVER_ERRORS: Final = range(1000, 2000)
+"""The codes of a statement that the server refused. Those of a lost connection begin at 2000."""
 NO_RIGHT: Final = (1044, 1045, 1142, 1143, 1227)
 _REQUIRED: Final = {
     "binlog_format": "ROW",
@@ -248,7 +250,8 @@ class Server(Connection):
         try:
             self.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")
         except pymysql.Error as error:
-            if error.args[0] not in range(1000, 2000):  # not the server's answer about this table
+            # The table may be gone, hidden or locked by later DDL. The wait is then over, too.
+            if error.args[0] not in _SERVER_ERRORS:
                 raise
 
     def describe(self, name: Name) -> TableInfo | None:
