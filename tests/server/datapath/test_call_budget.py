@@ -73,6 +73,10 @@ def in_node(path: Path, work: Callable[[Wire, bytes], Any]) -> None:
         node = Node(config, ports)
         try:
             await node.start()
+            # A writer whose writes seem slow, as on a busy machine, leaves the hot path for a
+            # second. With its clock stopped, they never do.
+            writer, stopped = node.broker.writer, ports.clock.monotonic_ns()
+            writer._now_ns, writer._not_inline_before = lambda: stopped, -1
             wire = Wire(node)
             create = CreateTopicsRequest(topics=[CreatableTopic("t", PARTITIONS, 1)])
             await wire.ask(create, 5)
