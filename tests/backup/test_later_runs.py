@@ -82,7 +82,7 @@ def deep(monkeypatch):
     """Each batch is a segment, and an index has two entries."""
     monkeypatch.setattr(segment_index, "FANOUT", 2)
     monkeypatch.setattr(partition_copy, "SEGMENT_BYTES", 1)
-    monkeypatch.setattr(source.Source.fetch, "__defaults__", (1,))
+    monkeypatch.setattr(source.PartitionReader.fetch, "__defaults__", (1,))
 
 
 @pytest.mark.usefixtures("deep")

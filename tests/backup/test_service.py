@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from barnabas.admin import AclBinding, AclResourceType, Operation
-from barnabas.backup.source import Source
+from barnabas.backup.source import PartitionReader
 from barnabas.cli.node.secure import is_secured
 from barnabas.client.lineage import locate_blocking
 from barnabas.sync import Admin, Producer
@@ -125,7 +125,7 @@ def test_positions_and_the_pause_outlive_a_second_restore(tmp_path, how):
 
 def test_a_sources_offset_is_never_ahead_of_its_records(tmp_path, monkeypatch):
     """The source writes whenever the backup has read one topic's end."""
-    offsets = Source.offsets
+    offsets = PartitionReader.offsets
 
     async def one_by_one(source, partitions, *arguments, **options):
         found = {}
@@ -139,7 +139,7 @@ def test_a_sources_offset_is_never_ahead_of_its_records(tmp_path, monkeypatch):
     with Broker(SMALL) as node, Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         for topic in ("data", "positions"):
             node.create_topic(topic, configs={"cleanup.policy": "compact"})
-        monkeypatch.setattr(Source, "offsets", one_by_one)
+        monkeypatch.setattr(PartitionReader, "offsets", one_by_one)
         on(node, f"backup create {tmp_path}")
     data, positions = (topic.partitions[0].end for topic in repository_at(tmp_path).find().topics)
     assert 0 < positions <= data, "an offset is ahead"

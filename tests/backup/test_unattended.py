@@ -60,7 +60,7 @@ def bucket(monkeypatch):
 def tiny(monkeypatch):
     """Each batch is an object."""
     monkeypatch.setattr(partition_copy, "SEGMENT_BYTES", 1)
-    monkeypatch.setattr(source.Source.fetch, "__defaults__", (1,))
+    monkeypatch.setattr(source.PartitionReader.fetch, "__defaults__", (1,))
 
 
 def test_a_store_that_often_fails_and_never_deletes_takes_every_backup(node, bucket, seed):
@@ -168,7 +168,7 @@ def test_a_transaction_that_no_coordinator_lists_stops_only_its_topic(node, monk
         return {}
 
     monkeypatch.setattr(create, "ATTEMPTS", 2)
-    monkeypatch.setattr(source.Source, "committing", nobody)
+    monkeypatch.setattr(source.PartitionReader, "committing", nobody)
     with Producer(bootstrap_servers=node.bootstrap_servers, transactional_id="a") as producer:
         producer.init_transactions()
         producer.begin_transaction()

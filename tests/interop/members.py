@@ -31,7 +31,7 @@ from barnabas.testing.checkers.events import (
     Consumed,
     Crashed,
     Lost,
-    Place,
+    NamedPartition,
     Produced,
     Revoked,
 )
@@ -160,7 +160,7 @@ class Group:
         self.members: list[Member] = []
         self._lock = threading.Lock()
         self._numbers = itertools.count(1)
-        self._owned: dict[str, set[Place]] = {}
+        self._owned: dict[str, set[NamedPartition]] = {}
         self._busy: set[str] = set()
         self._looked = False
         self._generations: dict[str, int | None] = {}

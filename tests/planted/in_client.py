@@ -50,7 +50,7 @@ BUGS = (
         "commit after a failure",
         "A transaction is committed although a record of it failed.",
         "client/producer/transaction_core.py",
-        "            self.state, self.error = State.FAILED, error\n",
+        "            self.state, self.error = TransactionPhase.FAILED, error\n",
         "            self.error = error\n",
         (TRANSACTION + "test_after_an_error_only_an_abort_is_left",),
     ),

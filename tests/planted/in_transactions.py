@@ -63,7 +63,7 @@ BUGS: Final = (
         "After a restart nobody sends the markers of a prepared transaction.",
         "server/coordinators/transactions/shard.py",
         "if each.state in PREPARED",
-        "if each.state is State.EMPTY",
+        "if each.state is TxnState.EMPTY",
         (
             END + "test_a_load_goes_on_with_the_markers_of_what_is_prepared",
             NODE + "test_after_a_crash_between_prepare_and_complete_the_markers_follow",

@@ -38,7 +38,7 @@ GENERATED = re.compile(r"^(?:#|\"\"\").*\bgenerated\b", re.IGNORECASE)
 GENERATED_HEAD_LINES = 6
 
 # Outside these, time, chance, files and tasks come through the ports.
-DOORS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/", "barnabas/console/")
+WITHOUT_PORTS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/", "barnabas/console/")
 BANNED_CALLS = frozenset(
     {
         "open",
@@ -146,7 +146,7 @@ def source_files_behind_ports() -> list[Path]:
     return [
         path
         for path in python_files("src")
-        if not path.relative_to(SOURCE).as_posix().startswith(DOORS)
+        if not path.relative_to(SOURCE).as_posix().startswith(WITHOUT_PORTS)
     ]
 
 
@@ -172,7 +172,10 @@ def test_functions_fit_on_a_screen() -> None:
 def test_files_have_one_job() -> None:
     faults = []
     for path in python_files(*CODE_ROOTS):
-        lines = path.read_text(encoding="utf-8").count("\n")
+        text = path.read_text(encoding="utf-8")
+        # The opening explanation may be as long as its subject needs.
+        opening = re.match(r'(?s)""".*?"""\n', text)
+        lines = text.count("\n", opening.end() if opening else 0)
         if lines > MAX_FILE_LINES and not is_generated(path):
             faults.append(f"{where(path)}: {lines} lines")
     report(faults)

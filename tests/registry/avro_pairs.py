@@ -27,7 +27,7 @@ VALUES = {
 
 def parse(schema: object) -> Any:
     """The registry's parse of a new schema."""
-    return formats.parse(formats.Source("AVRO", json.dumps(schema)), strict=True)
+    return formats.parse(formats.SchemaSource("AVRO", json.dumps(schema)), strict=True)
 
 
 def _type(draw: random.Random, numbers: Iterator[int], depth: int) -> Any:

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from barnabas.host.net.http import HttpRequest, exchange
-from barnabas.registry.formats import Source, compare, parse
+from barnabas.registry.formats import SchemaSource, compare, parse
 
 
 def record(*names: str, **more: object) -> str:
@@ -20,7 +20,7 @@ def record(*names: str, **more: object) -> str:
 
 def rules(kind: str, old: object, new: object, *, lenient: bool = False) -> str:
     texts = [each if isinstance(each, str) else json.dumps(each) for each in (new, old)]
-    reader, writer = (parse(Source(kind, each), strict=True) for each in texts)
+    reader, writer = (parse(SchemaSource(kind, each), strict=True) for each in texts)
     return " ".join(each.rule for each in compare(reader, writer, lenient))
 
 

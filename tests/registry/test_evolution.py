@@ -48,7 +48,9 @@ def _proto(fields: dict[int, tuple[str, str]]) -> Any:
             f"{lines.get(group, '')} {'' if group else label} {kind} f{number} = {number};"
         )
     body = "".join(f" oneof {name} {{{text} }}" if name else text for name, text in lines.items())
-    return formats.parse(formats.Source("PROTOBUF", f'syntax = "proto3"; message M {{{body} }}'))
+    return formats.parse(
+        formats.SchemaSource("PROTOBUF", f'syntax = "proto3"; message M {{{body} }}')
+    )
 
 
 def _numbers(message: Any) -> dict[int, object]:

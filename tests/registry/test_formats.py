@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from barnabas.registry.errors import InvalidSchema
-from barnabas.registry.formats import Source, compare, parse
+from barnabas.registry.formats import SchemaSource, compare, parse
 from tests.registry.calls import rules
 
 PROTO = """\
@@ -54,12 +54,12 @@ service Shop {
 
 
 def test_protobuf_is_printed_as_written_and_survives_its_serialized_form() -> None:
-    parsed = parse(Source("PROTOBUF", "\ufeff// note\r\n" + PROTO.replace("  ", "\t")))
+    parsed = parse(SchemaSource("PROTOBUF", "\ufeff// note\r\n" + PROTO.replace("  ", "\t")))
     assert parsed.text == PROTO
-    again = parse(Source("PROTOBUF", parsed.self_contained()))
+    again = parse(SchemaSource("PROTOBUF", parsed.self_contained()))
     assert (again.file, again.normalized) == (parsed.file, parsed.normalized)
     edition = 'edition = "2023";\n\nmessage M {\n  int32 a = 1 [features = { field_presence: IMPLICIT }];\n}\n'
-    assert parse(Source("PROTOBUF", edition)).text == edition
+    assert parse(SchemaSource("PROTOBUF", edition)).text == edition
 
 
 def test_protobuf_rules() -> None:
@@ -95,17 +95,21 @@ def test_protobuf_encodings_extensions_and_public_imports_count() -> None:
     assert rules("PROTOBUF", field, extended % "int64") == ""
     assert rules("PROTOBUF", field, extended % "string") == "FIELD_SCALAR_KIND_CHANGED"
     reader, writer = (
-        parse(Source("PROTOBUF", 'import public "m.proto";', (("m.proto", Source("PROTOBUF", m)),)))
+        parse(
+            SchemaSource(
+                "PROTOBUF", 'import public "m.proto";', (("m.proto", SchemaSource("PROTOBUF", m)),)
+            )
+        )
         for m in (extended % "string", field)
     )
     assert [each.path for each in compare(reader, writer)] == ["M.a (field 1)"]
 
 
 def test_a_change_in_an_imported_message_counts() -> None:
-    def importing(kind: str) -> Source:
-        inner = Source("PROTOBUF", f'syntax = "proto3"; message N {{ {kind} a = 1; }}')
+    def importing(kind: str) -> SchemaSource:
+        inner = SchemaSource("PROTOBUF", f'syntax = "proto3"; message N {{ {kind} a = 1; }}')
         text = 'syntax = "proto3"; import "n.proto"; message M { N n = 1; }'
-        return Source("PROTOBUF", text, (("n.proto", inner),))
+        return SchemaSource("PROTOBUF", text, (("n.proto", inner),))
 
     (problem,) = compare(parse(importing("string")), parse(importing("int32")))
     assert problem.path == "N.a (field 1)"
@@ -150,7 +154,11 @@ def test_numbers_keep_their_digits() -> None:
     text = (
         '{"type":"number","maximum":0.12345678901234567890123,"minimum":-123456789012345678901234}'
     )
-    assert parse(Source("JSON", text)).text == parse(Source("JSON", f" {text}")).text == text
+    assert (
+        parse(SchemaSource("JSON", text)).text
+        == parse(SchemaSource("JSON", f" {text}")).text
+        == text
+    )
 
 
 def test_invalid_schemas_say_why(tmp_path: Path) -> None:
@@ -176,4 +184,4 @@ def test_invalid_schemas_say_why(tmp_path: Path) -> None:
         ("PROTOBUF", "nonsense", "Invalid schema"),
     ]:
         with pytest.raises(InvalidSchema, match=reason):
-            parse(Source(kind, text), strict=True)
+            parse(SchemaSource(kind, text), strict=True)

@@ -10,14 +10,14 @@ import pytest
 from google.protobuf import descriptor_pb2
 
 from barnabas.registry.errors import InvalidSchema
-from barnabas.registry.formats import Source, compare, parse
+from barnabas.registry.formats import SchemaSource, compare, parse
 from barnabas.registry.server import RegistryThread
 from barnabas.registry.validation.payloads import RecordNames
 from tests.registry.calls import Calls, avro, uses
 
 
-def proto(text: str) -> Source:
-    return Source("PROTOBUF", f'syntax = "proto3"; {text}')
+def proto(text: str) -> SchemaSource:
+    return SchemaSource("PROTOBUF", f'syntax = "proto3"; {text}')
 
 
 def store(registry: RegistryThread, subject: str, schema: str, **in_key: int) -> None:
@@ -33,13 +33,13 @@ def test_nested_messages_keep_their_indexes_beside_maps() -> None:
         if order.index(parts[0]) > order.index(parts[1]):
             continue
         given = parse(proto(f"package p; message M {{ {' '.join(order)} }}"))
-        from_descriptor = parse(Source("PROTOBUF", given.self_contained()))
+        from_descriptor = parse(SchemaSource("PROTOBUF", given.self_contained()))
         for text in (given.text, given.normalized, from_descriptor.text):
-            (names,) = RecordNames(Source("PROTOBUF", text))()
+            (names,) = RecordNames(SchemaSource("PROTOBUF", text))()
             assert names[0, order.index(parts[0])] == "p.M.A"
             assert names[0, order.index(parts[1])] == "p.M.B"
-            assert parse(Source("PROTOBUF", text)).text == text
-            assert not compare(given, parse(Source("PROTOBUF", text)))
+            assert parse(SchemaSource("PROTOBUF", text)).text == text
+            assert not compare(given, parse(SchemaSource("PROTOBUF", text)))
         assert ("map<" in from_descriptor.text) == (order[:2] == parts[:2])
 
 
@@ -112,12 +112,14 @@ def test_avro_with_references_written_out_finds_its_version(call: Calls) -> None
 
 
 def test_an_avro_record_without_a_namespace_has_its_plain_name() -> None:
-    assert list(RecordNames(Source("AVRO", avro("Order", a="int")))()) == [{(): "Order"}]
+    assert list(RecordNames(SchemaSource("AVRO", avro("Order", a="int")))()) == [{(): "Order"}]
 
 
 def test_json_schema_keywords_that_depend_on_others() -> None:
     def rules(old: dict[str, object], **more: object) -> list[str]:
-        reader, writer = (parse(Source("JSON", json.dumps(each))) for each in (old | more, old))
+        reader, writer = (
+            parse(SchemaSource("JSON", json.dumps(each))) for each in (old | more, old)
+        )
         return [each.rule for each in compare(reader, writer)]
 
     texts = {"^a": {"type": "string"}}
@@ -129,4 +131,6 @@ def test_json_schema_keywords_that_depend_on_others() -> None:
     assert rules({"contains": {"type": "string"}}, minContains=3) == ["MIN_CONTAINS_INCREASED"]
     assert rules({"contains": {"type": "string"}}, minContains=1) == []
     with pytest.raises(InvalidSchema, match=r"b\.json"):
-        parse(Source("JSON", '{"$ref": "#/x/a", "x": {"a": {"$ref": "b.json"}}}'), strict=True)
+        parse(
+            SchemaSource("JSON", '{"$ref": "#/x/a", "x": {"a": {"$ref": "b.json"}}}'), strict=True
+        )

@@ -103,7 +103,7 @@ def test_protobuf_is_found_as_wire_and_protoc_print_it(java: Java, call: Calls, 
         java("PROTOBUF", served(call, -1 - subject, "PROTOBUF", proto_file(draw, escapes=True)))
         text = proto_file(draw, escapes=False)  # Wire reads escapes, but does not print them
         printed = java("PROTOBUF", served(call, subject, "PROTOBUF", text))
-        parsed = formats.parse(formats.Source("PROTOBUF", text))
+        parsed = formats.parse(formats.SchemaSource("PROTOBUF", text))
         for each in (printed, java("PROTOBUF", parsed.normalized), parsed.self_contained()):
             assert is_found(call, subject, "PROTOBUF", each), " ".join(each.split())
         call.register(str(subject), parsed.self_contained(), schemaType="PROTOBUF")
@@ -114,7 +114,9 @@ def test_protobuf_is_found_as_wire_and_protoc_print_it(java: Java, call: Calls, 
 def test_everit_accepts_the_data_of_a_compatible_writer(java: Java, call: Calls, seed: int) -> None:
     draw, tried = Random(seed), 0
     for subject, sides in enumerate(json_pairs.pairs(draw, 7, 300)):
-        reader, writer = (formats.parse(formats.Source("JSON", json.dumps(each))) for each in sides)
+        reader, writer = (
+            formats.parse(formats.SchemaSource("JSON", json.dumps(each))) for each in sides
+        )
         if subject < 40:
             printed = java("JSON", served(call, subject, "JSON", reader.text))
             assert is_found(call, subject, "JSON", printed)

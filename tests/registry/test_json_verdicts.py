@@ -11,7 +11,7 @@ import jsonschema
 import pytest
 from pydantic import ConfigDict, Field, create_model
 
-from barnabas.registry.formats import Source, compare, parse
+from barnabas.registry.formats import SchemaSource, compare, parse
 from tests.registry import json_pairs
 from tests.registry.calls import Calls
 
@@ -20,7 +20,7 @@ TEXT, NUMBER = {"type": "string"}, {"type": "number"}
 
 
 def rules(reader: object, writer: object, *, lenient: bool = False) -> list[str]:
-    sides = (parse(Source("JSON", json.dumps(each))) for each in (reader, writer))
+    sides = (parse(SchemaSource("JSON", json.dumps(each))) for each in (reader, writer))
     return [each.rule for each in compare(*sides, lenient)]
 
 

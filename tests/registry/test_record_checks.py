@@ -12,7 +12,7 @@ import pytest
 from barnabas.records.builder import build_batch
 from barnabas.registry.validation import avro_data
 from barnabas.registry.validation.batches import (
-    Batch,
+    CheckedBatch,
     Inspection,
     Verdict,
     all_accepted,
@@ -36,7 +36,7 @@ def test_the_quick_check_agrees_with_the_inspection() -> None:
         odd = [(draw.choice(BAD), draw.choice(headers)), (GOOD[0], ((name, draw.choice(BAD)),))]
         rows[draw.choice([0, 1, -1])] = draw.choice([*odd, rows[0]])
         pairs = [((item, b"x") if part == "key" else (b"x", item), more) for item, more in rows]
-        batch = Batch(build_batch([(*pair, 0, more) for pair, more in pairs]), 1 << 20)
+        batch = CheckedBatch(build_batch([(*pair, 0, more) for pair, more in pairs]), 1 << 20)
         ids = schema_ids(batch, [part])
         verdicts = {each: Verdict(None if each[1] in GOOD else "is bad") for each in ids}
         results.append(not any(each.errors for each in Inspection(batch, [part], verdicts)()))

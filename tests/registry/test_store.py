@@ -21,7 +21,7 @@ from barnabas.registry.decisions import SchemaRequest
 from barnabas.registry.errors import CannotStart, RegistryError
 from barnabas.registry.records import Record
 from barnabas.registry.server import RegistryThread
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.registry.topic_store import TopicConfig, open_store
 from barnabas.testing import Broker
 from barnabas.wire import uuids
@@ -48,8 +48,8 @@ def config(broker: Broker, request: pytest.FixtureRequest) -> TopicConfig:
     return TopicConfig(settings, settings, settings, request.node.name)
 
 
-def folded(records: Iterable[Record]) -> State:
-    state = State()
+def folded(records: Iterable[Record]) -> RegistryState:
+    state = RegistryState()
     for each in records:
         state.apply(*each)
     return state
@@ -105,7 +105,7 @@ def test_another_registrys_records_are_taken_over() -> None:
 
 
 def test_no_id_is_given_twice_across_deletions_and_compactions(seed: int) -> None:
-    draw, records, state = random.Random(seed), [], State()
+    draw, records, state = random.Random(seed), [], RegistryState()
     given: dict[tuple[bool, int], str] = {}
     for _ in range(2000):
         subject, number = draw.choice(["a", "b", ":.c:a"]), draw.randint(1, 3)

@@ -23,7 +23,7 @@ from pydantic import (
 )
 from pydantic.json_schema import SkipJsonSchema
 
-from barnabas.registry.formats import Source
+from barnabas.registry.formats import SchemaSource
 from barnabas.registry.server import RegistryThread
 from barnabas.registry.validation.payloads import decoder
 from barnabas.serialization import Context, JsonSchema, RegistryClient
@@ -99,7 +99,7 @@ def test_a_valid_model_is_written_stored_and_read(
     assert not serde.serialize_waits(value, CONTEXT)
     assert JsonSchema(client, None, model).serialize(value, CONTEXT) == data
     assert serde.deserialize(data, CONTEXT) == value
-    check = decoder(Source("JSON", client.schema(int.from_bytes(data[1:5])).text))
+    check = decoder(SchemaSource("JSON", client.schema(int.from_bytes(data[1:5])).text))
     check(data[5:], ())
     with pytest.raises(ValueError, match="required"):
         check(b"{}", ())
@@ -114,4 +114,4 @@ def test_a_model_whose_records_fit_keeps_the_schema_that_pydantic_gives(
     text = client.schema(int.from_bytes(data[1:5])).text
     assert json.loads(text) == model.model_json_schema()
     with pytest.raises(ValueError, match="does not match"):
-        decoder(Source("JSON", text))(data[5:].replace(b'"a"', b'"1"'), ())
+        decoder(SchemaSource("JSON", text))(data[5:].replace(b'"a"', b'"1"'), ())

@@ -9,7 +9,7 @@ from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.metadata.features import KRAFT_VERSION, initial_levels
 from barnabas.server.node import Node
-from barnabas.server.storage.formatting import Plan, format_node, parse_voters
+from barnabas.server.storage.formatting import FormatPlan, format_node, parse_voters
 from barnabas.testing.checkers import Violation
 from barnabas.testing.sim import SimWorld
 from barnabas.wire import uuids
@@ -76,7 +76,9 @@ class Machine:
             for m in voters
         )
         levels = {**initial_levels(), KRAFT_VERSION: int(self.cluster.dynamic)}
-        plan = Plan(CLUSTER_ID, levels, parse_voters(listed, "CONTROLLER") if voters else None)
+        plan = FormatPlan(
+            CLUSTER_ID, levels, parse_voters(listed, "CONTROLLER") if voters else None
+        )
         format_node(
             self.config(), plan, ports.disk, ports.clock, ports.random, on_formatted=lambda _: None
         )

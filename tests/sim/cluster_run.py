@@ -12,7 +12,7 @@ from random import Random
 
 from barnabas.client.errors import ClientError, ConnectionLost
 from barnabas.testing.checkers import Contents, History, Partition, Violation, check, check_events
-from barnabas.testing.checkers.events import Place
+from barnabas.testing.checkers.events import NamedPartition
 from barnabas.testing.sim import FaultPlan, SimWorld
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
@@ -389,7 +389,7 @@ class ClusterSeed:
         if self.knobs.workload == RECORDS:
             await self.host.spawn(self._write_everywhere())
         if self.knobs.workload == GROUPS:
-            everything = {Place(INPUT, number) for number in range(self.run.topics[INPUT])}
+            everything = {NamedPartition(INPUT, number) for number in range(self.run.topics[INPUT])}
             owned = self.groups.owned["g"].values()
             await self.cluster.until(lambda: set().union(*owned) == everything, ALIVE_S + 1)
 

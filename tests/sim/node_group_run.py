@@ -12,7 +12,7 @@ from barnabas.ports import Buffer
 from barnabas.records.batch import iter_batches
 from barnabas.records.builder import build_batch
 from barnabas.testing.checkers import Violation, check_events
-from barnabas.testing.checkers.events import Acked, Consumed, Isolation, Place, Produced
+from barnabas.testing.checkers.events import Acked, Consumed, Isolation, NamedPartition, Produced
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
@@ -61,7 +61,7 @@ class Feeder(Noting):
             return
         self.count += 1
         value = f"{self.name}/{self.count}"
-        place = Place(INPUT, self.random.randrange(self.run.topics[INPUT]))
+        place = NamedPartition(INPUT, self.random.randrange(self.run.topics[INPUT]))
         now = self.ports.clock.wall_ms()
         part = PartitionProduceData(
             place.partition, bytes(build_batch([(None, value.encode(), now, ())]))
@@ -143,17 +143,17 @@ def committed(data: Buffer, aborted: set[tuple[int, int]], start: int) -> list[t
 
 def exactly_once(groups: Groups, partitions: int) -> list[Violation]:
     """T7: what a group has written is what it has read, once and in order."""
-    held: dict[Place, list[str]] = {}
+    held: dict[NamedPartition, list[str]] = {}
     for event in groups.events:
         if isinstance(event, Consumed) and event.isolation is Isolation.COMMITTED:
-            place = Place(event.topic, event.partition)
+            place = NamedPartition(event.topic, event.partition)
             held.setdefault(place, []).extend(value for _, value in event.records)
     found = []
     for group in groups.owned:
         for number in range(partitions):
-            outputs = held.get(Place(OUTPUT, number), [])
+            outputs = held.get(NamedPartition(OUTPUT, number), [])
             came = [each.split("|")[2] for each in outputs if each.split("|")[0] == group]
-            went = held.get(Place(INPUT, number), [])[: len(came)]
+            went = held.get(NamedPartition(INPUT, number), [])[: len(came)]
             if came != went:
                 text = f"{group} made {came} of {went} in partition {number}"
                 found.append(Violation("T7", text))
@@ -230,7 +230,7 @@ class GroupSeed(Seed):
 
     def _owned(self) -> asyncio.Future[None]:
         """G4: members that behave share all partitions of the topic."""
-        everything = {Place(INPUT, number) for number in range(self.run.topics[INPUT])}
+        everything = {NamedPartition(INPUT, number) for number in range(self.run.topics[INPUT])}
 
         async def wait() -> None:
             while True:

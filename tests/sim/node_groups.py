@@ -21,7 +21,7 @@ from barnabas.testing.checkers.events import (
     Ending,
     Isolation,
     Lost,
-    Place,
+    NamedPartition,
     Produced,
     Revoked,
 )
@@ -84,7 +84,7 @@ class Groups:
     violations: list[Violation] = field(default_factory=list)
     transactions: int = 0
     last: int = 0
-    owned: dict[str, dict[str, set[Place]]] = field(default_factory=dict)
+    owned: dict[str, dict[str, set[NamedPartition]]] = field(default_factory=dict)
     """Group -> member -> what it believes to own."""
 
 
@@ -131,8 +131,8 @@ class Member(Noting):
         self.instance = name if static else None
         self.member_id = ""
         self.generation = -1
-        self.mine: set[Place] = groups.owned.setdefault(group, {}).setdefault(name, set())
-        self.positions: dict[Place, int] = {}
+        self.mine: set[NamedPartition] = groups.owned.setdefault(group, {}).setdefault(name, set())
+        self.positions: dict[NamedPartition, int] = {}
         self.heard_ms = 0
         """When the request was sent that last told that it is a member."""
         self.asked_ms: int | None = None
@@ -145,7 +145,7 @@ class Member(Noting):
 
     # -- what is mine --------------------------------------------------------------------------------
 
-    def take(self, places: set[Place]) -> None:
+    def take(self, places: set[NamedPartition]) -> None:
         """Take an assignment. One that took longer than a session is ignored: the member may have
         been evicted since, and the partitions given to another one.
         """
@@ -157,7 +157,7 @@ class Member(Noting):
                 Assigned(self.name, self.now(), self.group, tuple(sorted(places)), self.generation)
             )
 
-    def give_back(self, places: set[Place]) -> None:
+    def give_back(self, places: set[NamedPartition]) -> None:
         """Partitions go, because it was asked to."""
         if not self.fresh():
             self.lose()
@@ -177,7 +177,7 @@ class Member(Noting):
             self.note(Lost(self.name, self.now(), self.group, tuple(sorted(self.mine))))
             self._forget(set(self.mine))
 
-    def _forget(self, places: set[Place]) -> None:
+    def _forget(self, places: set[NamedPartition]) -> None:
         self.mine -= places
         for place in places:
             self.positions.pop(place, None)
@@ -227,7 +227,7 @@ class Member(Noting):
                     self.positions[place] = records[-1][0] + 1
                 await self.commit(place)
 
-    async def fetch_positions(self, places: list[Place]) -> None:
+    async def fetch_positions(self, places: list[NamedPartition]) -> None:
         """OffsetFetch, of stable offsets only."""
         topic_id = await self.topic_id(INPUT)
         if topic_id is None:
@@ -241,13 +241,13 @@ class Member(Noting):
             await self.pause(100)
             return
         for part in found.topics[0].partitions:
-            place = Place(INPUT, part.partition_index)
+            place = NamedPartition(INPUT, part.partition_index)
             if part.error_code == ErrorCode.NONE and place in self.mine:
                 self.positions[place] = max(0, part.committed_offset)
             elif part.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT:
                 await self.pause(100)
 
-    async def read(self, place: Place) -> list[tuple[int, str]]:
+    async def read(self, place: NamedPartition) -> list[tuple[int, str]]:
         """A few records from its position on."""
         topic_id = await self.topic_id(place.topic)
         if topic_id is None:
@@ -270,7 +270,7 @@ class Member(Noting):
         records, _ = parse(found.records or b"")
         return [(offset, value.decode()) for offset, value in records if offset >= start]
 
-    async def commit(self, place: Place) -> None:
+    async def commit(self, place: NamedPartition) -> None:
         """OffsetCommit."""
         topic_id = await self.topic_id(place.topic)
         position = self.positions.get(place)
@@ -295,7 +295,7 @@ class Member(Noting):
 
     # -- transactions --------------------------------------------------------------------------------
 
-    async def process(self, place: Place, records: list[tuple[int, str]]) -> None:
+    async def process(self, place: NamedPartition, records: list[tuple[int, str]]) -> None:
         """Read, process, write: one transaction for these records and their offset."""
         if self.producer is None:
             self._rewind()  # whatever the last transaction came to
@@ -363,7 +363,9 @@ class Member(Noting):
             self.note(Ended(self.name, self.now(), self._pending[0], False))
         self._pending = None
 
-    async def _write(self, place: Place, records: list[tuple[int, str]], name: str) -> None:
+    async def _write(
+        self, place: NamedPartition, records: list[tuple[int, str]], name: str
+    ) -> None:
         """Into the partition of the same number. Sequences begin at 0 with each epoch (KIP-890)."""
         assert self.producer is not None
         topic_id = await self.topic_id(OUTPUT)
@@ -390,7 +392,9 @@ class Member(Noting):
         if code != ErrorCode.NONE:
             raise KafkaError(code)
 
-    async def _commit_in_transaction(self, place: Place, position: int, name: str) -> Committed:
+    async def _commit_in_transaction(
+        self, place: NamedPartition, position: int, name: str
+    ) -> Committed:
         assert self.producer is not None
         part = TxnOffsetCommitRequestPartition(place.partition, position)
         topic = TxnOffsetCommitRequestTopic(place.topic, partitions=[part])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.testing.checkers.events import Place
+from barnabas.testing.checkers.events import NamedPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_heartbeat_request import (
     ConsumerGroupHeartbeatRequest,
@@ -88,7 +88,7 @@ class ClassicMember(Member):
             raise PutOut
         if given.error_code == ErrorCode.NONE and self.fresh():  # else it joins again
             self.generation = joined.generation_id
-            self.take({Place(INPUT, number) for number in given.assignment})
+            self.take({NamedPartition(INPUT, number) for number in given.assignment})
 
     async def _leave(self) -> None:
         self.give_back(set(self.mine))
@@ -141,7 +141,7 @@ class ConsumerMember(Member):
             if answer.assignment is not None:
                 self._reconcile(
                     {
-                        Place(INPUT, number)
+                        NamedPartition(INPUT, number)
                         for topic in answer.assignment.topic_partitions
                         for number in topic.partitions
                     }
@@ -151,7 +151,7 @@ class ConsumerMember(Member):
                 await self._leave()
         await self.pause(self.random.choice((10, 100, 300)))
 
-    def _reconcile(self, wanted: set[Place]) -> None:
+    def _reconcile(self, wanted: set[NamedPartition]) -> None:
         self.give_back(self.mine - wanted)
         self.take(wanted - self.mine)
 

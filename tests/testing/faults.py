@@ -21,7 +21,7 @@ from barnabas.testing.checkers.events import (
     Event,
     Failed,
     Isolation,
-    Place,
+    NamedPartition,
     Produced,
 )
 from barnabas.testing.checkers.facts import Facts, Fate, Item
@@ -229,7 +229,9 @@ def commit_lost(events: list[Event], chance: random.Random) -> list[Event] | Non
         return None
     read, _ = chance.choice(done)
     at = _last(events)
-    given = Assigned("new", at + 1, "billing", (Place(read.topic, read.partition),), 10_000)
+    given = Assigned(
+        "new", at + 1, "billing", (NamedPartition(read.topic, read.partition),), 10_000
+    )
     return [*events, given, replace(read, client="new", at=at + 2)]
 
 
@@ -240,7 +242,7 @@ def fenced(events: list[Event], chance: random.Random) -> list[Event] | None:
         return None
     commit = chance.choice(commits)
     (topic, partition, _) = commit.offsets[0]
-    place, at = Place(topic, partition), _last(events)
+    place, at = NamedPartition(topic, partition), _last(events)
     new = Assigned("new", at + 1, commit.group, (place,), 10_000)
     end = max(offset for each in commits for t, p, offset in each.offsets if p == partition)
     late = ((topic, partition, end),)

@@ -18,7 +18,7 @@ from barnabas.testing.checkers.events import (
     Failed,
     Isolation,
     Lost,
-    Place,
+    NamedPartition,
     Produced,
     Revoked,
 )
@@ -102,7 +102,7 @@ class World:
     def rebalance(self, members: list[str]) -> None:
         """Members give back what they have, crash, or are put out; the rest share anew."""
         for client, mine in self.owned.items():
-            places = tuple(Place(TOPIC, partition) for partition in sorted(mine))
+            places = tuple(NamedPartition(TOPIC, partition) for partition in sorted(mine))
             if client in members:
                 self.events.append(Revoked(client, self.tick(), GROUP, places))
             elif self.random.random() < 0.5:
@@ -114,7 +114,7 @@ class World:
         for partition in range(PARTITIONS):
             self.owned[self.random.choice(members)].add(partition)
         for client, mine in self.owned.items():
-            places = tuple(Place(TOPIC, partition) for partition in sorted(mine))
+            places = tuple(NamedPartition(TOPIC, partition) for partition in sorted(mine))
             self.events.append(Assigned(client, self.tick(), GROUP, places, self.generation))
             for partition in mine:
                 self.positions[client, partition] = self.committed[partition]

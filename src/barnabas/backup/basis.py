@@ -14,7 +14,7 @@ from heapq import nlargest, nsmallest
 from itertools import islice
 from typing import Final, NamedTuple
 
-from barnabas.backup.manifest import BackupError, CopyKey, Manifest, PartitionBackup, Progress
+from barnabas.backup.manifest import BackupError, CopyKey, Manifest, PartitionBackup, RunProgress
 from barnabas.backup.repository import Repository
 from barnabas.backup.segment_index import walk
 from barnabas.ports import ObjectStore
@@ -38,7 +38,7 @@ class Basis(NamedTuple):
     existing: set[int]
     last: Manifest | None
     intact: dict[CopyKey, PartitionBackup]
-    resumed: Progress
+    resumed: RunProgress
 
 
 def find_basis(
@@ -87,7 +87,7 @@ def find_basis(
         intact = {}
     resumed = repository.progress(number)
     if resumed is None or (full and not resumed.full):
-        resumed = Progress(full)
+        resumed = RunProgress(full)
     usable = tuple(each for each in resumed.copies if is_intact(each[1]))
     return Basis(number, set(numbers), last, intact, resumed._replace(copies=usable))
 

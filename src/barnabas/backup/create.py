@@ -25,16 +25,15 @@ from barnabas.backup.manifest import (
     BackupError,
     GroupOffset,
     Manifest,
-    Progress,
+    RunProgress,
     TopicBackup,
-    TopicPartition,
 )
 from barnabas.backup.offsets_log import CONSUMER_OFFSETS, apply, read_commits
 from barnabas.backup.partition_copy import PartitionCopy, Run
 from barnabas.backup.repository import Inventory, Repository
 from barnabas.backup.retention import losses
 from barnabas.backup.selection import SHARE_STATE, Selection, ends_in_order, offset_topics
-from barnabas.backup.source import ClusterChanged, Source, Unreadable, all_of
+from barnabas.backup.source import ClusterChanged, PartitionReader, Unreadable, all_of
 from barnabas.client.admin.api import Admin
 from barnabas.client.cluster import Cluster
 from barnabas.client.fetching.offsets import EARLIEST
@@ -43,6 +42,7 @@ from barnabas.host.object_stores.errors import is_outage
 from barnabas.records.stored_segment import DamagedObject
 from barnabas.wire import uuids
 from barnabas.wire.lineage import LINEAGE_TOPIC, Lineage
+from barnabas.wire.partitions import TopicPartition
 
 ATTEMPTS: Final = 12
 MAX_WINDOWS: Final = 64
@@ -230,7 +230,7 @@ class _Backup:
         self, cluster: Cluster, repository: Repository, options: Options, basis: Basis
     ) -> None:
         self._cluster, self._clock, self._admin = cluster, cluster.ports.clock, Admin.over(cluster)
-        self._source = Source(cluster)
+        self._source = PartitionReader(cluster)
         self.truncated = set(basis.resumed.truncated)
         self.failures: dict[str, str] = {}
         """The topics that further attempts leave out, with the reasons."""
@@ -262,7 +262,9 @@ class _Backup:
 
     async def _save_progress(self) -> None:
         run, ports = self._run, self._cluster.ports
-        progress = Progress(self._options.full, tuple(run.durable.items()), tuple(self.truncated))
+        progress = RunProgress(
+            self._options.full, tuple(run.durable.items()), tuple(self.truncated)
+        )
         name = self._clock.wall_ms(), ports.random.bytes(8)
         self._progress_due, self._progress_saved = self.copied_bytes + PROGRESS_BYTES, True
         size = await ports.executor.run(

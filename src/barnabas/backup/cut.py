@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from barnabas.backup.manifest import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 OffsetKey = tuple[str, str, int]
 """Group, topic and partition."""

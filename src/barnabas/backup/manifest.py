@@ -16,6 +16,7 @@ from barnabas.records.checksum import crc32c
 from barnabas.records.stored_segment import DamagedObject
 from barnabas.wire.lineage import Departure, Point
 from barnabas.wire.message import Message
+from barnabas.wire.partitions import TopicPartition
 
 VERSION: Final = 1
 SCHEMAS: Final = "_schemas"
@@ -25,7 +26,6 @@ _FINISHED_STATES: Final = (2, 4)
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
-TopicPartition = tuple[str, int]
 CopyKey = tuple[str, str, int]
 """A topic's name and id, and a partition."""
 Security = Literal["open", "secure", "custom"]
@@ -187,7 +187,7 @@ class Loss(NamedTuple):
         return f"{self.text} Backup {self.backup} has them: restore with --backup {self.backup}."
 
 
-class Progress(NamedTuple):
+class RunProgress(NamedTuple):
     """What an unfinished run has stored, and the partitions that it found truncated."""
 
     full: bool
@@ -266,7 +266,7 @@ class _Envelope(msgspec.Struct):
     backup: msgspec.Raw
 
 
-def encode_manifest(manifest: Manifest | Progress) -> bytes:
+def encode_manifest(manifest: Manifest | RunProgress) -> bytes:
     """The manifest as JSON, with its version and checksum."""
     body = msgspec.json.encode(manifest)
     return msgspec.json.encode(_Envelope(VERSION, crc32c(body), msgspec.Raw(body)))

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from barnabas.backup.cut import OffsetKey, Piece, Position
-from barnabas.backup.manifest import BackupError, TopicPartition
+from barnabas.backup.manifest import BackupError
 from barnabas.backup.source import (
     INFLATE_LIMIT,
     ClusterChanged,
-    Source,
+    PartitionReader,
     checked_batches,
     follows_gap,
     marker_kind,
@@ -23,6 +23,7 @@ from barnabas.backup.source import (
 from barnabas.records.control import ControlType
 from barnabas.records.record import Record, read_records
 from barnabas.wire.errors import ProtocolError
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import read_uvarint
 
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
@@ -37,7 +38,7 @@ def apply(positions: dict[OffsetKey, Position], commits: Mapping[OffsetKey, Posi
 
 
 async def read_commits(
-    source: Source, name: TopicPartition, offsets: range, settled: int
+    source: PartitionReader, name: TopicPartition, offsets: range, settled: int
 ) -> tuple[dict[OffsetKey, Position], list[Piece]]:
     """The commits in force at offset `settled`, and the transactions that had not ended by then.
 

@@ -16,21 +16,16 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from barnabas.backup.cut import Piece
-from barnabas.backup.manifest import (
-    BatchId,
-    CopyKey,
-    OpenTransaction,
-    PartitionBackup,
-    TopicPartition,
-)
+from barnabas.backup.manifest import BatchId, CopyKey, OpenTransaction, PartitionBackup
 from barnabas.backup.repository import Inventory, Repository, segment_key
 from barnabas.backup.segment_index import Entry, appended, listed, object_of, trimmed
-from barnabas.backup.source import Source, checked_batches, follows_gap, marker_kind
+from barnabas.backup.source import PartitionReader, checked_batches, follows_gap, marker_kind
 from barnabas.client.fetching.offsets import EARLIEST
 from barnabas.records.batch import BatchHeader, iter_batches
 from barnabas.records.control import ControlType
 from barnabas.records.stored_segment import EpochStart, ObjectDigest, StoredSegment
 from barnabas.wire import uuids
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 
 SEGMENT_BYTES: Final = 7 << 20
@@ -48,7 +43,7 @@ class Run(NamedTuple):
     `durable` has each copy as of its last upload.
     """
 
-    source: Source
+    source: PartitionReader
     repository: Repository
     number: int
     copied: Callable[[int], Awaitable[None]]

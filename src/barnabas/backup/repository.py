@@ -18,8 +18,7 @@ from typing import Final
 from barnabas.backup.manifest import (
     BackupError,
     Manifest,
-    Progress,
-    TopicPartition,
+    RunProgress,
     decode_checked,
     decode_manifest,
     encode_manifest,
@@ -27,6 +26,7 @@ from barnabas.backup.manifest import (
 from barnabas.backup.segment_index import Entry, Index, children, object_of, read_object, walk
 from barnabas.ports import ObjectStore
 from barnabas.records.stored_segment import DamagedObject, StoredSegment
+from barnabas.wire.partitions import TopicPartition
 
 MANIFESTS: Final = "backups"
 SEGMENTS: Final = "segments"
@@ -101,7 +101,7 @@ class Repository:
                     ages[number] = min(age, newest.time_ms - self.manifest(number).time_ms)
         return ages
 
-    def save_progress(self, number: int, progress: Progress, now_ms: int, unique: bytes) -> int:
+    def save_progress(self, number: int, progress: RunProgress, now_ms: int, unique: bytes) -> int:
         """Store a note under a new key, since replacing may need the right to delete.
 
         Returns its size.
@@ -110,11 +110,11 @@ class Repository:
         self.store.put(f"{PROGRESS}/{number:010d}-{now_ms:015d}-{unique.hex()}.json", [data])
         return len(data)
 
-    def progress(self, number: int) -> Progress | None:
+    def progress(self, number: int) -> RunProgress | None:
         """The last readable note of the runs for backup `number`."""
         for key in sorted(self._progress_keys(number, number), reverse=True):
             with suppress(DamagedObject, FileNotFoundError):
-                return decode_checked(key, self.store.get(key), Progress)
+                return decode_checked(key, self.store.get(key), RunProgress)
         return None
 
     def _progress_keys(self, lowest: int, highest: int) -> list[str]:

@@ -11,18 +11,12 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from barnabas.backup.manifest import (
-    NO_RETENTION,
-    Loss,
-    Manifest,
-    PartitionBackup,
-    TopicBackup,
-    TopicPartition,
-)
+from barnabas.backup.manifest import NO_RETENTION, Loss, Manifest, PartitionBackup, TopicBackup
 from barnabas.backup.repository import Repository
 from barnabas.backup.segment_index import Index, walk
 from barnabas.records.batch import iter_batches
 from barnabas.records.stored_segment import DamagedObject
+from barnabas.wire.partitions import TopicPartition
 
 _CLOCK_SKEW_MS: Final = 60_000
 

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from barnabas.backup.manifest import TopicPartition
 from barnabas.backup.offsets_log import CONSUMER_OFFSETS
-from barnabas.backup.source import INFLATE_LIMIT, Source, checked_batches
+from barnabas.backup.source import INFLATE_LIMIT, PartitionReader, checked_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import read_records
 from barnabas.wire.lineage import LINEAGE_TOPIC
+from barnabas.wire.partitions import TopicPartition
 
 SHARE_STATE: Final = "__share_group_state"
 NEVER_COPIED: Final = frozenset(
@@ -37,7 +37,9 @@ class Selection(NamedTuple):
         return wanted and not unwanted
 
 
-async def offset_topics(source: Source, compacted: Mapping[TopicPartition, range]) -> set[str]:
+async def offset_topics(
+    source: PartitionReader, compacted: Mapping[TopicPartition, range]
+) -> set[str]:
     """The topics that may hold the offsets of Connect's sources, by their names or first keys."""
     verdicts = {topic: True for topic, _ in compacted if "offset" in topic.lower()}
     for name, offsets in compacted.items():
@@ -58,7 +60,7 @@ async def offset_topics(source: Source, compacted: Mapping[TopicPartition, range
 
 
 async def ends_in_order(
-    source: Source, partitions: Iterable[TopicPartition], ranks: Mapping[str, int]
+    source: PartitionReader, partitions: Iterable[TopicPartition], ranks: Mapping[str, int]
 ) -> dict[TopicPartition, int]:
     """The ends, read one rank after the other (default: 0).
 

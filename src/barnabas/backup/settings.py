@@ -14,7 +14,7 @@ from barnabas.backup.manifest import NO_RETENTION, Acl, Configs, Quota, Security
 from barnabas.backup.pauses import Pause, read_pauses
 from barnabas.backup.selection import Selection
 from barnabas.backup.share_progress import with_ranges
-from barnabas.backup.source import ClusterChanged, Source, Unreadable
+from barnabas.backup.source import ClusterChanged, PartitionReader, Unreadable
 from barnabas.client.admin.api import Admin
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, is_denial
@@ -152,7 +152,7 @@ async def group_offsets(
 
 
 async def share_progress(
-    source: Source, problems: list[str], omissions: list[str]
+    source: PartitionReader, problems: list[str], omissions: list[str]
 ) -> list[ShareProgress]:
     """The share groups' progress in the topics of `source`."""
     admin = Admin.over(source.cluster)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeVar
 
-from barnabas.backup.manifest import BackupError, TopicPartition
+from barnabas.backup.manifest import BackupError
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, broker_error
 from barnabas.client.fetching.offsets import LATEST, offsets_of, offsets_request
@@ -20,6 +20,7 @@ from barnabas.wire.messages.fetch_response import FetchResponse
 from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 from barnabas.wire.messages.list_transactions_request import ListTransactionsRequest
 from barnabas.wire.messages.list_transactions_response import ListTransactionsResponse
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 
 T = TypeVar("T")
@@ -53,7 +54,7 @@ class Fetched(NamedTuple):
     leader_epoch: int
 
 
-class Source:
+class PartitionReader:
     """Reads the partitions of the topics in `topic_ids`, and retries while leaders move.
 
     A method raises `ClusterChanged` if one of its topics was deleted or created again, and

@@ -26,12 +26,11 @@ from barnabas.backup.manifest import (
     Manifest,
     PartitionBackup,
     TopicBackup,
-    TopicPartition,
 )
 from barnabas.backup.pauses import LINEAGE_CONFIGS
 from barnabas.backup.repository import Repository
 from barnabas.backup.restored_log import Gap, restored_chunks
-from barnabas.backup.source import INFLATE_LIMIT, Source, marker_kind
+from barnabas.backup.source import INFLATE_LIMIT, PartitionReader, marker_kind
 from barnabas.client.admin.api import Admin
 from barnabas.client.cluster import Cluster
 from barnabas.client.compacted_topic import Entry, ensure_topic
@@ -59,6 +58,7 @@ from barnabas.wire.messages.write_txn_markers_request import (
     WriteTxnMarkersRequest,
 )
 from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersResponse
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 
 OnGap = Callable[[TopicPartition, Gap], None]
@@ -117,7 +117,7 @@ async def restore_topic(
     The backup is read and verified before the topic is created. Raises `BackupError`,
     `DamagedObject`, `OSError` and the client's errors.
     """
-    admin, source, partitions = Admin.over(cluster), Source(cluster), plan.topic.partitions
+    admin, source, partitions = Admin.over(cluster), PartitionReader(cluster), plan.topic.partitions
     logs = [
         _Log(
             cluster,
@@ -165,14 +165,14 @@ async def write_entries(cluster: Cluster, entries: Sequence[Entry]) -> None:
     """Append to the lineage topic, and create it if needed. Raises `UnusableTopic` and the client's errors."""
     await ensure_topic(Admin.over(cluster), LINEAGE_TOPIC, 1, None, LINEAGE_CONFIGS)
     await _until_visible(cluster, LINEAGE_TOPIC)
-    source, now_ms = Source(cluster), cluster.ports.clock.wall_ms()
+    source, now_ms = PartitionReader(cluster), cluster.ports.clock.wall_ms()
     source.topic_ids[LINEAGE_TOPIC] = cluster.metadata.topic_id(LINEAGE_TOPIC)
     for at in range(0, len(entries), 1000):
         records = [(*each, now_ms, ()) for each in entries[at : at + 1000]]
         await _produce(source, (LINEAGE_TOPIC, 0), build_batch(records))
 
 
-async def _produce(source: Source, name: TopicPartition, records: Buffer) -> int:
+async def _produce(source: PartitionReader, name: TopicPartition, records: Buffer) -> int:
     """Append a batch, and return its offset."""
     (topic, index), cluster = name, source.cluster
     topic_id = source.topic_ids[topic]
@@ -332,7 +332,11 @@ class _Writer:
     """The only writer of a new partition. `end` is the offset that its next append must get."""
 
     def __init__(
-        self, source: Source, name: TopicPartition, producer_id: int, marker_producer_id: int
+        self,
+        source: PartitionReader,
+        name: TopicPartition,
+        producer_id: int,
+        marker_producer_id: int,
     ) -> None:
         self._source, self._cluster, self.name = source, source.cluster, name
         self._producer_id, self._marker_producer_id = producer_id, marker_producer_id

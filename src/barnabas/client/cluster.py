@@ -24,6 +24,7 @@ from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.reachability import Reachability
 from barnabas.client.retry_log import RetryLog
 from barnabas.ports import Ports
+from barnabas.wire.addresses import Address
 from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
@@ -32,7 +33,6 @@ from barnabas.wire.messages.metadata_response import MetadataResponse
 
 Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
-Address = tuple[str, int]
 OTHER_LOOP = (
     "this client belongs to the event loop, thread and process in which it was started: start "
     "another one here, or use barnabas.sync"

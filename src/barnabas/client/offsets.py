@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 
-TopicPartition: TypeAlias = tuple[str, int]
+from barnabas.wire.partitions import TopicPartition
 
 
 class OffsetAndMetadata(NamedTuple):

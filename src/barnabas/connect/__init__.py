@@ -11,9 +11,10 @@ from barnabas.connect.errors import (
     RetriableError,
     Unavailable,
 )
-from barnabas.connect.records import Batch, Operation, Record, TopicPartition
+from barnabas.connect.records import Batch, Operation, Record
 from barnabas.connect.schema import Field, Schema
 from barnabas.connect.transforms.base import Predicate, Transform, predicate, transform
+from barnabas.wire.partitions import TopicPartition
 
 __all__ = [
     "Batch",

@@ -22,7 +22,7 @@ def real_path(path: str | os.PathLike[str]) -> Path:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class FileAccess:
     """`folders` is None where any folder is allowed. `protected` paths never are."""
 
     folders: Sequence[Path] | None = None

@@ -20,7 +20,8 @@ from barnabas.connect import change_events
 from barnabas.connect.config import Setting
 from barnabas.connect.errors import ConnectError, DataError, MismatchError
 from barnabas.connect.patterns import topic_name
-from barnabas.connect.records import Batch, Operation, Record, TopicPartition, batched
+from barnabas.connect.records import Batch, Operation, Record, batched
+from barnabas.wire.partitions import TopicPartition
 
 TRUNCATE: Final = Setting(
     "truncate.enabled",

@@ -14,12 +14,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple, TypeAlias, TypeVar
 
-from barnabas.connect.access import Access
+from barnabas.connect.access import FileAccess
 from barnabas.connect.changes import ChangePolicy
 from barnabas.connect.config import Config, Refused, Setting, Unused
 from barnabas.connect.errors import ConnectError, RetriableError
-from barnabas.connect.records import Batch, Position, Record, TopicPartition
+from barnabas.connect.records import Batch, Position, Record
 from barnabas.wire import lineage
+from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
 MaybeAsync: TypeAlias = T | Awaitable[T]
@@ -58,7 +59,7 @@ class Context:
     name: str
     """The connector's name."""
     task_id: int = -1
-    access: Access = field(default_factory=Access)
+    access: FileAccess = field(default_factory=FileAccess)
     client_settings: Callable[[str], dict[str, str]] = lambda _kind: {}
     """Settings for a "producer", "consumer" or "admin" client of the worker's cluster."""
     stopping: threading.Event = field(default_factory=threading.Event)

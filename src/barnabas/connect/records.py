@@ -9,8 +9,8 @@ from itertools import repeat
 from typing import Any, TypeAlias
 
 from barnabas.connect.schema import Schema
+from barnabas.wire.partitions import TopicPartition
 
-TopicPartition: TypeAlias = tuple[str, int]
 Headers: TypeAlias = Sequence[tuple[str, Any]]
 Position: TypeAlias = Mapping[str, Any]
 """A source partition or source offset: a flat dict of strings, numbers, booleans and None."""

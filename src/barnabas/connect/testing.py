@@ -18,7 +18,7 @@ from barnabas.connect.connector import (
     position_key,
 )
 from barnabas.connect.plugins import Plugins, plugin_of
-from barnabas.connect.records import Position, Record, TopicPartition, batched
+from barnabas.connect.records import Position, Record, batched
 from barnabas.connect.runtime.calls import Caller
 from barnabas.connect.runtime.connector_config import ConnectorSpec, load
 from barnabas.connect.runtime.pipeline import (
@@ -33,6 +33,7 @@ from barnabas.connect.runtime.supervisor import task_configs
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.wire import lineage
 from barnabas.wire.lineage import Departure, Lineage, Point
+from barnabas.wire.partitions import TopicPartition
 
 __all__ = ["SinkHarness", "SourceHarness", "apply_transforms"]
 

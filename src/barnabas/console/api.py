@@ -11,13 +11,13 @@ from barnabas.console import overview, services
 from barnabas.console.config import ConsoleConfig
 from barnabas.console.errors import ConsoleError
 from barnabas.console.monitor import Monitor
-from barnabas.console.operations.access import Access
+from barnabas.console.operations.access import SecurityOperations
 from barnabas.console.operations.configs import Configs
 from barnabas.console.operations.connectors import Connectors
 from barnabas.console.operations.dead_letters import DeadLetters
 from barnabas.console.operations.groups import Groups
 from barnabas.console.operations.schemas import Schemas
-from barnabas.console.operations.topics import Topics
+from barnabas.console.operations.topics import TopicOperations
 from barnabas.console.records import Browser
 from barnabas.console.requests import Operation, Search
 from barnabas.console.sql_pool import Query, SqlPool
@@ -40,13 +40,13 @@ class Api:
             Operation(self.cluster, Search),
             Operation(self.streams, Search),
             Operation(self.sql, Query),
-            *Topics(config, monitor, browser, self._schemas).operations,
+            *TopicOperations(config, monitor, browser, self._schemas).operations,
             *self._schemas.operations,
             *Configs(monitor).operations,
             *Groups(monitor, browser).operations,
             *DeadLetters(monitor, browser).operations,
             *Connectors(config.connect_url, self._trust).operations,
-            *Access(monitor).operations,
+            *SecurityOperations(monitor).operations,
         ]
         self.operations = {each.run.__name__: each for each in operations}
 

@@ -18,7 +18,7 @@ from barnabas.registry.decisions import LATEST, MAX_INT, SchemaRequest
 from barnabas.registry.errors import Code, InvalidSchema, RegistryError
 from barnabas.registry.formats.json_text import check_depth
 from barnabas.registry.records import JsonObject, Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.registry.store import Store
 from barnabas.registry.subjects import (
     ANY_CONTEXT,
@@ -358,7 +358,7 @@ class Api:
     async def _register(self, request: Request, name: str) -> object:
         body = await self._schema_request(request, name)
 
-        def decide(state: State) -> decisions.Decision[Version]:
+        def decide(state: RegistryState) -> decisions.Decision[Version]:
             subject = self._subject(request, name)
             decision = decisions.register(state, subject, body, normalize=request.flag("normalize"))
             if decision.records:  # a serializer may "register" what exists without the right

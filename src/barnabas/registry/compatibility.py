@@ -8,7 +8,7 @@ from typing import Final
 from barnabas.registry import formats
 from barnabas.registry.errors import InvalidSchema
 from barnabas.registry.records import JsonObject, Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 
 LEVELS: Final = (
     "NONE",
@@ -22,7 +22,7 @@ LEVELS: Final = (
 MAX_MESSAGES: Final = 20
 
 
-def check(state: State, new: Version, earlier: Sequence[Version]) -> list[str]:
+def check(state: RegistryState, new: Version, earlier: Sequence[Version]) -> list[str]:
     """Why `new` may not follow `earlier` (oldest first) at its subject's level; empty if it may."""
     config = state.config(new.subject)
     level = str(config["compatibilityLevel"])

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from barnabas.registry.compatibility import properties
 from barnabas.registry.errors import Code, RegistryError
 from barnabas.registry.records import JsonObject, Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 
 _VERSION_PROPERTY: Final = "confluent:version"
 
@@ -75,7 +75,7 @@ def _unnumbered(version: Version) -> JsonObject:
     return {**(version.metadata or {}), "properties": kept}
 
 
-def with_contract(state: State, new: Version) -> Version:
+def with_contract(state: RegistryState, new: Version) -> Version:
     """Add the config's metadata and rules, and the latest version's where `new` has None."""
     config, live = state.config(new.subject), state.versions(new.subject)
     metadata, rules = new.metadata, new.rule_set

@@ -31,7 +31,7 @@ from barnabas.registry.records import (
     RetiredId,
     Version,
 )
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.registry.subjects import DEFAULT_CONTEXT, check_name, context_of, split
 from barnabas.wire.lineage import Departure, first_unused_id
 
@@ -72,7 +72,7 @@ class SchemaRequest(msgspec.Struct, frozen=True, rename="camel"):
     version: int | None = None
 
 
-def live_versions(state: State, subject: str, *, deleted: bool = False) -> list[Version]:
+def live_versions(state: RegistryState, subject: str, *, deleted: bool = False) -> list[Version]:
     """A subject's versions, oldest first. Raises `RegistryError` if there is none."""
     found = state.versions(subject, deleted=deleted)
     if not found:
@@ -80,7 +80,9 @@ def live_versions(state: State, subject: str, *, deleted: bool = False) -> list[
     return found
 
 
-def find_version(state: State, subject: str, number: int, *, deleted: bool = False) -> Version:
+def find_version(
+    state: RegistryState, subject: str, number: int, *, deleted: bool = False
+) -> Version:
     """One version, or the `LATEST`. Raises `RegistryError`."""
     found = state.subjects.get(subject, {}).get(number)
     if found is not None and (deleted or not found.deleted):
@@ -91,7 +93,7 @@ def find_version(state: State, subject: str, number: int, *, deleted: bool = Fal
     return versions[-1]
 
 
-def draft(state: State, subject: str, request: SchemaRequest) -> Version:
+def draft(state: RegistryState, subject: str, request: SchemaRequest) -> Version:
     """A request as a version without number or id, not yet parsed. Raises `RegistryError`."""
     if not request.schema or request.schema.isspace():
         raise RegistryError(Code.INVALID_SCHEMA, "Empty schema")
@@ -114,7 +116,7 @@ def draft(state: State, subject: str, request: SchemaRequest) -> Version:
     )
 
 
-def _validate(state: State, new: Version) -> None:
+def _validate(state: RegistryState, new: Version) -> None:
     """The checks for new schemas. Raises `InvalidSchema`."""
     source = state.source(new)
     formats.parse(source)
@@ -127,12 +129,12 @@ def _validate(state: State, new: Version) -> None:
         raise InvalidSchema(f"{error.reason.rstrip('.')}. {advice}") from None
 
 
-def _normalizes(state: State, subject: str, asked: bool) -> bool:
+def _normalizes(state: RegistryState, subject: str, asked: bool) -> bool:
     return asked or state.config(subject).get("normalize") is True
 
 
 def look_up(
-    state: State, subject: str, request: SchemaRequest, *, normalize: bool, deleted: bool
+    state: RegistryState, subject: str, request: SchemaRequest, *, normalize: bool, deleted: bool
 ) -> Version:
     """The subject's version that has this schema. Raises `RegistryError`."""
     versions = live_versions(state, subject, deleted=deleted)
@@ -156,7 +158,7 @@ def look_up(
 
 
 def check_compatibility(
-    state: State, subject: str, request: SchemaRequest, number: int | None
+    state: RegistryState, subject: str, request: SchemaRequest, number: int | None
 ) -> list[str]:
     """Why a schema could not follow one version or, without `number`, the subject as it is."""
     earlier = state.versions(subject)
@@ -172,7 +174,7 @@ def check_compatibility(
 
 
 def register(
-    state: State, subject: str, request: SchemaRequest, *, normalize: bool = False
+    state: RegistryState, subject: str, request: SchemaRequest, *, normalize: bool = False
 ) -> Decision[Version]:
     """Add a schema to a subject, unless the subject has it. Raises `RegistryError`."""
     check_name(subject, holds_schemas=True)
@@ -221,14 +223,14 @@ def register(
     return _add(state, replace(new, version=number))
 
 
-def _next_number(state: State, subject: str) -> int:
+def _next_number(state: RegistryState, subject: str) -> int:
     number = max(state.subjects.get(subject, ()), default=0) + 1
     if number > MAX_INT:
         raise RegistryError(Code.NOT_PERMITTED, f"Subject {subject} has no version number left")
     return number
 
 
-def _add(state: State, new: Version) -> Decision[Version]:
+def _add(state: RegistryState, new: Version) -> Decision[Version]:
     schema_id = ids.id_for(state, new)
     if schema_id > MAX_INT:
         raise RegistryError(Code.NOT_PERMITTED, "The context has no id left; use another context")
@@ -242,13 +244,15 @@ def _add(state: State, new: Version) -> Decision[Version]:
     return Decision(new, [new.key.record(new), *tombstones])
 
 
-def _check_importable(state: State, new: Version) -> None:
+def _check_importable(state: RegistryState, new: Version) -> None:
     """Records carry its id, so a schema is stored even if it can't be parsed or resolved here."""
-    if not formats.is_well_formed(formats.Source(new.schema_type, new.schema, ())):
+    if not formats.is_well_formed(formats.SchemaSource(new.schema_type, new.schema, ())):
         formats.parse(state.source(new))
 
 
-def _import(state: State, new: Version, schema_id: int | None, number: int) -> Decision[Version]:
+def _import(
+    state: RegistryState, new: Version, schema_id: int | None, number: int
+) -> Decision[Version]:
     """Store a version as it is given, under its own id."""
     subject, name = new.subject, context_of(new.subject)
     if schema_id is None:
@@ -288,7 +292,7 @@ def _import(state: State, new: Version, schema_id: int | None, number: int) -> D
     return Decision(new, [_retire(old), new.key.record(new)], imported=True)
 
 
-def _check_writable(state: State, subject: str) -> None:
+def _check_writable(state: RegistryState, subject: str) -> None:
     if state.mode(subject) not in ("READWRITE", "IMPORT"):
         what = f"Subject {subject}" if subject else "The registry"
         raise RegistryError(Code.NOT_PERMITTED, f"{what} is in read-only mode")
@@ -298,7 +302,7 @@ def _retire(version: Version) -> Record:
     return RetiredId(1, context_of(version.subject), version.id, version.guid).record()
 
 
-def skip_ids(state: State, restore: Departure, now_ms: int) -> list[Record]:
+def skip_ids(state: RegistryState, restore: Departure, now_ms: int) -> list[Record]:
     """Take the ids that may have been given out after a backup: clients still have them cached."""
 
     def skipped(highest: int) -> int:
@@ -312,13 +316,15 @@ def skip_ids(state: State, restore: Departure, now_ms: int) -> list[Record]:
     return [*(each.record() for each in taken), Restored(1, restore.history, floor).record()]
 
 
-def _purge(state: State, versions: Sequence[Version]) -> list[Record]:
+def _purge(state: RegistryState, versions: Sequence[Version]) -> list[Record]:
     """Delete versions for good. Their ids stay taken, also after compaction."""
     records = [_retire(each) for each in versions]
     return records + [record for each in versions for record in state.tombstones(each.key)]
 
 
-def _check_unreferenced(state: State, versions: Sequence[Version], *, permanent: bool) -> None:
+def _check_unreferenced(
+    state: RegistryState, versions: Sequence[Version], *, permanent: bool
+) -> None:
     """A soft-deleted schema still resolves by its id, so what it refers to must stay stored."""
     going = {(each.subject, each.version) for each in versions}
     for version in versions:
@@ -332,7 +338,7 @@ def _check_unreferenced(state: State, versions: Sequence[Version], *, permanent:
                 )
 
 
-def _drop_settings(state: State, subject: str) -> list[Record]:
+def _drop_settings(state: RegistryState, subject: str) -> list[Record]:
     """A subject's config and mode go with the permanent deletion of its last version."""
     kinds = [("CONFIG", subject in state.configs), ("MODE", subject in state.modes)]
     return [
@@ -340,7 +346,9 @@ def _drop_settings(state: State, subject: str) -> list[Record]:
     ]
 
 
-def delete_version(state: State, subject: str, number: int, *, permanent: bool) -> Decision[int]:
+def delete_version(
+    state: RegistryState, subject: str, number: int, *, permanent: bool
+) -> Decision[int]:
     """Soft-delete a version, or remove a soft-deleted one. Raises `RegistryError`."""
     version = find_version(state, subject, number, deleted=permanent or number != LATEST)
     _check_writable(state, subject)
@@ -360,7 +368,7 @@ def delete_version(state: State, subject: str, number: int, *, permanent: bool) 
     return Decision(version.version, records)
 
 
-def delete_subject(state: State, subject: str, *, permanent: bool) -> Decision[list[int]]:
+def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Decision[list[int]]:
     """Soft-delete all versions, or remove a soft-deleted subject. Raises `RegistryError`."""
     stored, live = live_versions(state, subject, deleted=True), state.versions(subject)
     _check_writable(state, subject)
@@ -398,7 +406,7 @@ class ConfigRequest(msgspec.Struct, frozen=True, omit_defaults=True, rename="cam
     override_rule_set: JsonObject | None = None
 
 
-def set_config(state: State, subject: str, request: ConfigRequest) -> Decision[JsonObject]:
+def set_config(state: RegistryState, subject: str, request: ConfigRequest) -> Decision[JsonObject]:
     """Change the config of a subject or a context. Raises `RegistryError`."""
     check_name(subject, holds_schemas=False)
     request = replace(
@@ -432,7 +440,7 @@ def set_config(state: State, subject: str, request: ConfigRequest) -> Decision[J
     return Decision(given, [Key("CONFIG", subject).record(value)])
 
 
-def delete_config(state: State, subject: str) -> Decision[JsonObject]:
+def delete_config(state: RegistryState, subject: str) -> Decision[JsonObject]:
     """Remove the config of a subject or a context, and return it. Raises `RegistryError`."""
     if split(subject)[1] and subject not in state.configs:
         raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
@@ -440,7 +448,7 @@ def delete_config(state: State, subject: str) -> Decision[JsonObject]:
     return Decision(state.config(subject), state.tombstones(Key("CONFIG", subject)))
 
 
-def set_mode(state: State, subject: str, mode: str, *, force: bool) -> Decision[str]:
+def set_mode(state: RegistryState, subject: str, mode: str, *, force: bool) -> Decision[str]:
     """Change the mode of a subject or a context. Raises `RegistryError`."""
     check_name(subject, holds_schemas=False)
     mode = mode.upper()
@@ -456,7 +464,7 @@ def set_mode(state: State, subject: str, mode: str, *, force: bool) -> Decision[
     return Decision(mode, [Key("MODE", subject).record(value)])
 
 
-def delete_mode(state: State, subject: str, *, recursive: bool = False) -> Decision[str]:
+def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) -> Decision[str]:
     """Remove the mode of a subject or a context, and return it. Raises `RegistryError`.
 
     For a context, `recursive` also removes the modes of its subjects.
@@ -470,7 +478,7 @@ def delete_mode(state: State, subject: str, *, recursive: bool = False) -> Decis
     return Decision(mode, [r for s in sorted(scopes) for r in state.tombstones(Key("MODE", s))])
 
 
-def delete_context(state: State, context: str) -> Decision[None]:
+def delete_context(state: RegistryState, context: str) -> Decision[None]:
     """Take an empty context off the list. Its ids stay taken. Raises `RegistryError`."""
     if context == DEFAULT_CONTEXT:
         raise RegistryError(Code.NOT_PERMITTED, "The default context can't be deleted")

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from barnabas.registry import formats
 from barnabas.registry.errors import InvalidSchema
 from barnabas.registry.records import Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 
 _WELL_KNOWN: Final = ("google/protobuf/", "google/type/", "confluent/meta.proto", "confluent/type/")
 """Some serializers send references for these imports, and others don't."""
 
 
-def printed(state: State, version: Version, normalize: bool) -> Version:
+def printed(state: RegistryState, version: Version, normalize: bool) -> Version:
     """The version with its schema parsed and printed again. Raises `InvalidSchema`."""
     parsed = formats.parse(state.source(version))
     if not normalize:
@@ -31,7 +31,12 @@ def printed(state: State, version: Version, normalize: bool) -> Version:
 
 
 def find(
-    state: State, new: Version, among: Sequence[Version], *, normalize: bool, loose: bool = False
+    state: RegistryState,
+    new: Version,
+    among: Sequence[Version],
+    *,
+    normalize: bool,
+    loose: bool = False,
 ) -> Version | None:
     """The latest of `among` that matches best. A schema that does not parse matches by its text.
 
@@ -71,7 +76,7 @@ def find(
     return None
 
 
-def _alike(given: formats.Source, stored: formats.Source) -> bool:
+def _alike(given: formats.SchemaSource, stored: formats.SchemaSource) -> bool:
     pairs = [(given, stored)]
     if given.schema_type != "AVRO":  # whose meaning includes its references
         mine, theirs = (

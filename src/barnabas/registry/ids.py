@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from barnabas.registry import formats
 from barnabas.registry.errors import Code, InvalidSchema, RegistryError
 from barnabas.registry.records import Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.registry.subjects import context_of
 
 
@@ -17,7 +17,7 @@ def preferred(holders: Sequence[Version], subject: str) -> Sequence[Version]:
     return [each for each in holders if not each.deleted] or holders
 
 
-def resolve(state: State, holder: Version, subject: str) -> Version:
+def resolve(state: RegistryState, holder: Version, subject: str) -> Version:
     """What the id of `holder` means to a reader of `subject`. Raises `RegistryError` if unclear."""
     context = context_of(holder.subject)
     if holder.id not in state.contexts[context].contested:
@@ -34,7 +34,7 @@ def resolve(state: State, holder: Version, subject: str) -> Version:
     return first
 
 
-def id_for(state: State, new: Version) -> int:
+def id_for(state: RegistryState, new: Version) -> int:
     """The id that stands for this content alone, else the next free one."""
     name = context_of(new.subject)
     context = state.contexts[name]
@@ -45,7 +45,7 @@ def id_for(state: State, new: Version) -> int:
     return found if is_clear else free
 
 
-def guid_for(state: State, new: Version) -> str:
+def guid_for(state: RegistryState, new: Version) -> str:
     """The GUID of an equal schema if there is any, else one that no other schema has had.
 
     Equal content may be another schema: its references can name other versions in another context,
@@ -65,7 +65,7 @@ def guid_for(state: State, new: Version) -> str:
     return guid
 
 
-def _meaning(state: State, version: Version) -> object:
+def _meaning(state: RegistryState, version: Version) -> object:
     """Equal for versions that differ at most in layout."""
     try:
         source = state.source(version)

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from barnabas.registry.errors import InvalidSchema
-from barnabas.registry.formats import MAX_REFERENCE_DEPTH, MAX_REFERENCES, Source
+from barnabas.registry.formats import MAX_REFERENCE_DEPTH, MAX_REFERENCES, SchemaSource
 from barnabas.registry.records import (
     RESTORED_PREFIX,
     RETIRED_PREFIX,
@@ -55,7 +55,7 @@ class Context:
         self.guids[schema_id] = guid
 
 
-class State:
+class RegistryState:
     """Subjects, ids, configs and modes. Only `apply` changes them."""
 
     def __init__(self, default_level: str = "BACKWARD") -> None:
@@ -231,11 +231,11 @@ class State:
             return "READONLY_OVERRIDE"
         return modes[0] if modes else "READWRITE"
 
-    def source(self, version: Version) -> Source:
+    def source(self, version: Version) -> SchemaSource:
         """A schema with all that it refers to, for `formats.parse`. Raises `InvalidSchema`."""
-        resolved: dict[tuple[str, int], Source] = {}
+        resolved: dict[tuple[str, int], SchemaSource] = {}
 
-        def build(each: Version, depth: int) -> Source:
+        def build(each: Version, depth: int) -> SchemaSource:
             if depth > MAX_REFERENCE_DEPTH:
                 raise InvalidSchema(
                     f"references form a cycle or are more than {MAX_REFERENCE_DEPTH} deep"
@@ -249,7 +249,7 @@ class State:
                 if len(resolved) > MAX_REFERENCES:
                     raise InvalidSchema(f"it refers to more than {MAX_REFERENCES} schemas")
                 used.append((reference.name, resolved[place]))
-            return Source(each.schema_type, each.schema, tuple(used))
+            return SchemaSource(each.schema_type, each.schema, tuple(used))
 
         return build(version, 0)
 

@@ -30,7 +30,7 @@ from barnabas.host.random_ import HostRandom
 from barnabas.registry.decisions import Decision, skip_ids
 from barnabas.registry.errors import CannotStart, Code, RegistryError
 from barnabas.registry.records import TOPIC, Record, Restored
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.wire import uuids
 from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -72,7 +72,7 @@ class TopicStore:
     """A `Store` on a compacted topic. Use `open_store`."""
 
     def __init__(self, config: TopicConfig, admin: Admin) -> None:
-        self.state = State(config.default_level)
+        self.state = RegistryState(config.default_level)
         self.cluster_id = ""
         self._config, self._admin = config, admin
         self._clock = HostClock(asyncio.get_running_loop())
@@ -181,7 +181,7 @@ class TopicStore:
                 "ids could be given out twice. Restore the topic, then restart the registry.",
             )
 
-    async def commit(self, decide: Callable[[State], Decision[T]]) -> T:
+    async def commit(self, decide: Callable[[RegistryState], Decision[T]]) -> T:
         """Decide on the latest state, and commit the records. Raises `RegistryError`."""
         await self.catch_up()
         decision = decide(self.state)
@@ -201,7 +201,9 @@ class TopicStore:
             text = f"No commit within {WRITE_TIMEOUT_S} s; the change may still be made. {cause}"
             raise RegistryError(Code.TIMEOUT, text) from None
 
-    async def _commit(self, decide: Callable[[State], Decision[T]], failures: list[Exception]) -> T:
+    async def _commit(
+        self, decide: Callable[[RegistryState], Decision[T]], failures: list[Exception]
+    ) -> T:
         self._awaited.clear()
         decision: Decision[T] | None = None
         while True:

@@ -23,7 +23,6 @@ from barnabas.server.controller.restored_metadata import MetadataGuard
 from barnabas.server.controller.seen_metadata import is_put_back
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.handlers.common.dispatch import build_table, unsupported_api_versions
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning.cleaner import LogCleaner
 from barnabas.server.log.directory import BadDirectory, LogDirectory, MetaProperties
 from barnabas.server.log.errors import DESCRIPTORS, StorageError
@@ -64,6 +63,7 @@ from barnabas.server.storage.disk_space import DiskSpace
 from barnabas.server.storage.ownership import Ownership
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.controller.zookeeper_mode import ZooKeeperMode

@@ -85,7 +85,7 @@ class Schema(msgspec.Struct):
         return self.type not in (ANY, "map") and all(each.declares_all() for each in inner)
 
 
-class Plan(NamedTuple):
+class JsonConversion(NamedTuple):
     """How the values of one schema become JSON. `convert` is None if they need no conversion."""
 
     convert: _Convert | None
@@ -145,13 +145,13 @@ def declaration_of(types: tuple[tuple[FieldPath, str], ...], outline: bytes = b"
     return Declaration(dict(types), outline)
 
 
-def plan_of(schema: Schema) -> Plan:
+def plan_of(schema: Schema) -> JsonConversion:
     """Raises `ValueError` for an unknown type."""
     declared: dict[FieldPath, str] = {}
     path = () if schema.type in ("struct", "map", ANY) else ("value",)
     convert = _converter(schema, path, declared)
     outline = {"value": _outline(schema)} if path else _outline(schema) or {}
-    return Plan(convert, Declaration(declared, _ENCODE(outline)), schema.declares_all())
+    return JsonConversion(convert, Declaration(declared, _ENCODE(outline)), schema.declares_all())
 
 
 def _outline(schema: Schema) -> object:

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from barnabas.sql.conversions import NOTHING_DECLARED, Plan, Schema, plan_of, text_of
+from barnabas.sql.conversions import NOTHING_DECLARED, JsonConversion, Schema, plan_of, text_of
 from barnabas.sql.inference import Declaration
 from barnabas.wire.micros_header import Times
 
@@ -63,7 +63,7 @@ def key_text(data: bytes | None, declared: Declaration) -> bytes | None:
 
 
 @lru_cache(maxsize=64)
-def _plan(text: bytes) -> Plan:
+def _plan(text: bytes) -> JsonConversion:
     """Raises `ValueError` unless `text` is a Connect schema or null."""
     schema = msgspec.json.decode(text, type=Schema | None)
-    return Plan(None, NOTHING_DECLARED) if schema is None else plan_of(schema)
+    return JsonConversion(None, NOTHING_DECLARED) if schema is None else plan_of(schema)

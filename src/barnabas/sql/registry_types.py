@@ -21,7 +21,7 @@ from barnabas.sql.conversions import (
     LONG_TEXT,
     NANO_INSTANT,
     NUMBER,
-    Plan,
+    JsonConversion,
     Schema,
     plan_of,
 )
@@ -65,7 +65,7 @@ _MESSAGES: Final = {
 
 
 @lru_cache(maxsize=256)
-def plan_for(description: Description) -> Plan:
+def plan_for(description: Description) -> JsonConversion:
     """For values as `AnyFormat` decodes them."""
     try:
         if description.kind == PROTOBUF:

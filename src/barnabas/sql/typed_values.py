@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from barnabas.client.record_formats import to_json
-from barnabas.sql.conversions import NOTHING_DECLARED, Plan, declaration_of, exact
+from barnabas.sql.conversions import NOTHING_DECLARED, JsonConversion, declaration_of, exact
 from barnabas.sql.inference import Declaration, FieldPath
 from barnabas.wire.micros_header import Times, places
 
@@ -36,7 +36,7 @@ def typed_json(value: object, times: Times | None = None) -> tuple[bytes, Declar
 
 
 def planned_json(
-    value: object, plan: Plan, times: Times | None
+    value: object, plan: JsonConversion, times: Times | None
 ) -> tuple[bytes | None, Declaration]:
     """A registry's record as JSON. Where its schema has no one type, the values give theirs."""
     if isinstance(value, msgspec.Raw):

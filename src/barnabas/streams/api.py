@@ -33,7 +33,7 @@ from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import clean_up
 from barnabas.streams.status import ProcessStatus, State, metrics_of
 from barnabas.streams.topology import StreamsError, Topology
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 
 CLOSE_TIMEOUT_S: Final = 30.0
 METRICS_TIMEOUT_S: Final = 5.0
@@ -403,7 +403,7 @@ def _with(application: Application, **changes: Any) -> Application:
     return replace(application, settings=replace(application.settings, streams=streams))
 
 
-def _inputs_and_outputs(plan: Plan) -> tuple[set[object], ...]:
+def _inputs_and_outputs(plan: TopologyPlan) -> tuple[set[object], ...]:
     subs, internal = plan.subtopologies.values(), plan.internal_topics.keys()
     inputs: set[object] = {source.topic for sub in subs for source in sub.sources}
     outputs: set[object] = {topic for sub in subs for topic in sub.sink_topics}

@@ -10,8 +10,7 @@ from barnabas import Admin, AdminError, GroupMetadata, OffsetAndMetadata
 from barnabas.admin import ConfigResource, ResourceType
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, RecordTooLarge
-from barnabas.client.fetching.core import TopicPartition
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.sender import Sender
 from barnabas.client.timeout import within
 from barnabas.ports import Ports
@@ -23,9 +22,10 @@ from barnabas.streams.config import Settings
 from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
 from barnabas.streams.topology.batches import OutputBatch
 from barnabas.streams.topology.errors import StreamsError
-from barnabas.streams.topology.plan import MANIFEST_SUFFIX, Plan
+from barnabas.streams.topology.plan import MANIFEST_SUFFIX, TopologyPlan
 from barnabas.streams.topology.windows import FOREVER, time_text
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 CLOSE_MS: Final = 5_000
 PARTITIONS_MAX_AGE_MS: Final = 30_000
@@ -57,7 +57,7 @@ class RecordCollector:
     cheap and exact, and for any topic once the broker has refused a batch of it."""
 
     def __init__(
-        self, ports: Ports, plan: Plan, settings: Settings, admin: Admin, process_id: str
+        self, ports: Ports, plan: TopologyPlan, settings: Settings, admin: Admin, process_id: str
     ) -> None:
         self._ports = ports
         self._settings = settings
@@ -117,7 +117,7 @@ class RecordCollector:
         """Whether a broker has been refusing its logins."""
         return self._cluster is not None and self._cluster.login_error is not None
 
-    def _settled(self, batch: Batch) -> None:
+    def _settled(self, batch: ProducerBatch) -> None:
         if batch.error is None:
             if batch.base_offset >= 0:
                 name = batch.topic, batch.partition

@@ -25,7 +25,7 @@ from barnabas.streams.overview import overview
 from barnabas.streams.queries import Answer, Query, ReadOnlyStore, stores_of
 from barnabas.streams.status import ProcessStatus, State, metrics_of
 from barnabas.streams.topology.errors import StreamsError
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.windows import FOREVER
 from barnabas.wire.addresses import format_address, is_loopback
 
@@ -83,7 +83,7 @@ def plain(value: Any) -> Any:
 class Routes:
     """Turns a request's target into a reply."""
 
-    def __init__(self, process: Queried, plan: Plan) -> None:
+    def __init__(self, process: Queried, plan: TopologyPlan) -> None:
         self._process = process
         self._plan = plan
 
@@ -224,10 +224,12 @@ class _Server(ThreadServer):
         return self._context.wrap_socket(connection, True, do_handshake_on_connect=False)
 
 
-class Endpoint:
+class HttpEndpoint:
     """Serves from threads of its own. Process number `index` adds it to the configured ports."""
 
-    def __init__(self, process: Queried, plan: Plan, config: StreamsConfig, index: int) -> None:
+    def __init__(
+        self, process: Queried, plan: TopologyPlan, config: StreamsConfig, index: int
+    ) -> None:
         """Raises `StreamsError`."""
         host, port = split_address("http.listener", config.http_listener or "")
         port = port and port + index

@@ -27,9 +27,9 @@ from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import StorageEngine
 from barnabas.streams.status import ProcessStatus, State, process_status
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import StreamsError
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.worker import Worker, WorkerOptions
 from barnabas.wire.errors import KafkaError
 
@@ -42,7 +42,7 @@ _log = logging.getLogger("barnabas.streams")
 class Application:
     """What each process of a `KafkaStreams` is started with."""
 
-    plan: Plan
+    plan: TopologyPlan
     settings: Settings
     instance_id: str
     persistent: bool
@@ -56,12 +56,12 @@ class Application:
         return os.path.join(self.settings.streams.state_dir, self.plan.application_id)
 
 
-def _store_choices(plan: Plan) -> list[bool | None]:
+def _store_choices(plan: TopologyPlan) -> list[bool | None]:
     subs = (*plan.subtopologies.values(), *plan.global_subtopologies.values())
     return [spec.persistent for sub in subs for spec in sub.stores.values()]
 
 
-def persistent_by_default(plan: Plan, default_dsl_store: str | None) -> bool:
+def persistent_by_default(plan: TopologyPlan, default_dsl_store: str | None) -> bool:
     """RocksDB if it is installed. Raises `StreamsError` if it is asked for and is not."""
     if find_spec("rocksdict") is not None:
         return default_dsl_store != "in_memory"
@@ -98,7 +98,7 @@ async def check(application: Application) -> Verdict:
         try:
             await cluster.any_connection()
             return await Deployer(
-                Access(cluster, Admin.over(cluster), settings), application.plan
+                MetadataAccess(cluster, Admin.over(cluster), settings), application.plan
             ).check()
         except (ClientError, KafkaError, AdminError) as error:
             raise cannot_start(error) from error
@@ -159,9 +159,9 @@ class Instance:
         if config.http_listener is None:
             scheme = "https" if config.http_ssl_keystore_location else "http"
             return config.application_server and f"{scheme}://{config.application_server}"
-        from barnabas.streams.http import Endpoint
+        from barnabas.streams.http import HttpEndpoint
 
-        endpoint = Endpoint(self, self._application.plan, config, self._index)
+        endpoint = HttpEndpoint(self, self._application.plan, config, self._index)
         stack.callback(endpoint.close)
         _log.info("Queries and metrics: %s", endpoint.url)
         return endpoint.url

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 
 from barnabas import Admin
 from barnabas.client.cluster import Cluster
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.streams.task import Observation, Task, TaskContext, TaskState
 from barnabas.streams.task_manager import TaskManager
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.windows import time_text
-from barnabas.streams.watermarks import Dataflow, Offsets, Reading, Readings, Survey
+from barnabas.streams.watermarks import CommitSnapshot, Dataflow, Offsets, Readings, Survey
+from barnabas.wire.partitions import TopicPartition
 
 POLL_MS: Final = 250
 _STANDBY_POLL_MS: Final = 10_000
@@ -34,7 +34,7 @@ _log = logging.getLogger("barnabas.streams")
 
 class _Past(NamedTuple):
     time_ms: int
-    reading: Reading
+    reading: CommitSnapshot
 
 
 class _Warning(NamedTuple):
@@ -129,7 +129,7 @@ class OffsetMonitor:
         if wanted:
             await self._report(flow, commits, waiting)
 
-    async def _commits(self, flow: Dataflow) -> Reading:
+    async def _commits(self, flow: Dataflow) -> CommitSnapshot:
         group = self._context.plan.application_id
         listed = (await self._admin.list_consumer_group_offsets([group]))[group]
         found = {name: at for name, at in listed.items() if at is not None}
@@ -139,9 +139,9 @@ class OffsetMonitor:
             )
             for task in flow.topics.tasks()
         }
-        return Reading({name: at.offset for name, at in found.items()}, times)
+        return CommitSnapshot({name: at.offset for name, at in found.items()}, times)
 
-    async def _report(self, flow: Dataflow, commits: Reading, waiting: list[Task]) -> None:
+    async def _report(self, flow: Dataflow, commits: CommitSnapshot, waiting: list[Task]) -> None:
         now, wall_ms, history = self._clock.monotonic_ms(), self._clock.wall_ms(), self._history
         reading = replace(commits, ends=await self._ends(flow), wall_ms=wall_ms)
         history.append(_Past(now, reading))
@@ -150,7 +150,8 @@ class OffsetMonitor:
             history.popleft()
         aged, old = (
             next(
-                (each.reading for each in reversed(history) if each.time_ms <= now - age), Reading()
+                (each.reading for each in reversed(history) if each.time_ms <= now - age),
+                CommitSnapshot(),
             )
             for age in ages
         )

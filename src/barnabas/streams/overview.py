@@ -7,10 +7,10 @@ from typing import Any
 
 from barnabas.streams.status import ProcessStatus
 from barnabas.streams.topology.graph import Node, ProcessorNode, SinkNode, SourceNode
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
 
-def overview(plan: Plan, statuses: list[ProcessStatus]) -> dict[str, Any]:
+def overview(plan: TopologyPlan, statuses: list[ProcessStatus]) -> dict[str, Any]:
     """The body of `/topology`."""
     return {
         "application_id": plan.application_id,
@@ -31,7 +31,7 @@ def overview(plan: Plan, statuses: list[ProcessStatus]) -> dict[str, Any]:
     }
 
 
-def _node(plan: Plan, sub: SubTopology, node: Node) -> dict[str, Any]:
+def _node(plan: TopologyPlan, sub: SubTopology, node: Node) -> dict[str, Any]:
     kind, topics = "processor", []
     if isinstance(node, SourceNode):
         found = [each.topic for each in sub.sources if each.node == node.name]

@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, TypeAlias
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.record import Record
@@ -24,13 +23,14 @@ from barnabas.streams.deployment.manifest import Manifest
 from barnabas.streams.deployment.parts import by_murmur2, own_sources, writers
 from barnabas.streams.deployment.verdict import reset_advice
 from barnabas.streams.scan import scan
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.batches import InputBatch
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.graph import Node, ProcessorNode, SourceNode
-from barnabas.streams.topology.plan import Layout, Plan, SubTopology
+from barnabas.streams.topology.plan import Layout, SubTopology, TopologyPlan
 from barnabas.streams.topology.serdes import WindowedSerde
 from barnabas.streams.topology.state.spec import StoreSpec
+from barnabas.wire.partitions import TopicPartition
 
 MURMUR2: Final = "murmur2"
 HASHES: Final[dict[str, Callable[[bytes], int]]] = {
@@ -68,7 +68,7 @@ def fitting_hashes(keys: Keys, count: int, among: Collection[str] = HASHES) -> l
 
 
 async def sample_keys(
-    access: Access,
+    access: MetadataAccess,
     ranges: Mapping[TopicPartition, range],
     suffixes: Mapping[str, int],
     records: int = SAMPLE_RECORDS,
@@ -144,7 +144,7 @@ def _reaches_state(node: Node) -> bool:
 class Placement:
     """What one process knows of where keys are."""
 
-    def __init__(self, access: Access, plan: Plan) -> None:
+    def __init__(self, access: MetadataAccess, plan: TopologyPlan) -> None:
         self._access = access
         self._plan = plan
         self._layout = Layout({}, {}, {})

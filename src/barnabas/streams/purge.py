@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.records.record import Record
 from barnabas.streams.deployment.topic_configs import event_time_retention_ms, windowed_changelogs
 from barnabas.streams.scan import scan
 from barnabas.streams.task import Task
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.engine.metadata import TaskTimes
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
+from barnabas.wire.partitions import TopicPartition
 
 _MARKER_MS: Final = 2 * 86_400_000
 """A match that is this much later than the time searched for may be a marker."""
@@ -23,7 +23,7 @@ _MAX_READ: Final = 100_000
 class Purger:
     """Goes by what is committed: offsets for repartition topics, event time for windows."""
 
-    def __init__(self, access: Access, plan: Plan) -> None:
+    def __init__(self, access: MetadataAccess, plan: TopologyPlan) -> None:
         self._access = access
         self._plan = plan
         self._windowed = windowed_changelogs(plan)

@@ -11,7 +11,7 @@ from barnabas.streams.assignor import TaskId
 from barnabas.streams.errors import StoreNotAvailable, UnknownStore
 from barnabas.streams.partitioning import HASHES, MURMUR2
 from barnabas.streams.task import TaskState
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.state.spec import StoreSpec
 from barnabas.streams.worker import Worker
 
@@ -60,7 +60,7 @@ class Answer:
     partitions: int = 1
 
 
-def stores_of(plan: Plan) -> dict[str, tuple[SubTopology, StoreSpec]]:
+def stores_of(plan: TopologyPlan) -> dict[str, tuple[SubTopology, StoreSpec]]:
     """The stores that can be queried."""
     return {
         name: (sub, spec)
@@ -134,7 +134,12 @@ class ReadOnlyStore:
     """
 
     def __init__(
-        self, plan: Plan, name: str, ask: Callable[[Query], list[Answer]], *, stale: bool = False
+        self,
+        plan: TopologyPlan,
+        name: str,
+        ask: Callable[[Query], list[Answer]],
+        *,
+        stale: bool = False,
     ) -> None:
         stores = stores_of(plan)
         if name not in stores:

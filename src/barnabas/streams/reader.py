@@ -8,15 +8,17 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from barnabas import Batch
-from barnabas.client.cluster import Address, Cluster
+from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import FetchedBatch, Lost, TopicPartition
+from barnabas.client.fetching.core import FetchedBatch, Lost
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.ports import Ports
 from barnabas.streams.config import ConsumerSettings
 from barnabas.streams.topology.errors import StreamsError
+from barnabas.wire.addresses import Address
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 QUEUE_BYTES: Final = 512 << 10
 """A partition is not fetched while this much of it waits."""

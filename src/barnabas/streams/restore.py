@@ -9,12 +9,12 @@ from typing import Final
 
 from barnabas import Batch
 from barnabas.client.cluster import Cluster
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.lineage import lost_to_rollbacks
 from barnabas.streams.reader import PartitionReader
 from barnabas.streams.state.store import Checkpoint, LocalStore
 from barnabas.wire.lineage import Position
+from barnabas.wire.partitions import TopicPartition
 
 DELETE_RETENTION_MS: Final = 86_400_000
 """Kafka's default for how long compaction keeps tombstones."""

@@ -8,9 +8,9 @@ from dataclasses import replace
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.records.record import Record
+from barnabas.wire.partitions import TopicPartition
 
 
 async def scan(

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from barnabas import OffsetAndMetadata
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.timeout import within
 from barnabas.ports import Clock
 from barnabas.streams.assignor import TaskId
@@ -28,13 +27,14 @@ from barnabas.streams.state.store import Checkpoint, LocalStore
 from barnabas.streams.topology.batches import InputBatch, OutputBatch
 from barnabas.streams.topology.config import KeysAsRead, TaskConfig
 from barnabas.streams.topology.engine.executor import GlobalExecutor, TaskExecutor
-from barnabas.streams.topology.engine.inputs import Progress
+from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.engine.merge import Ordering
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.engine.sorter import Sorter
 from barnabas.streams.topology.errors import StreamsError
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.watermarks import Dataflow
+from barnabas.wire.partitions import TopicPartition
 
 SLICE_MS: Final = 50
 """How long one call of the executor should hold the loop, on which heartbeats run too."""
@@ -53,7 +53,7 @@ class Observation(NamedTuple):
 
     end: int
     wall_ms: int
-    progress: Progress
+    progress: UpstreamProgress
 
 
 class TaskState(Enum):
@@ -72,7 +72,7 @@ class TaskState(Enum):
 class TaskContext:
     """What all tasks of a process share."""
 
-    plan: Plan
+    plan: TopologyPlan
     settings: Settings
     clock: Clock
     directory: StateDirectory

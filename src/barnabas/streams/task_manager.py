@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from barnabas import OffsetAndMetadata
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, list_offsets
 from barnabas.streams.assignor import MemberTasks, TaskId
 from barnabas.streams.deployment.deployer import Deployer
@@ -30,6 +29,7 @@ from barnabas.streams.topics import with_own_time_limit
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.watermarks import Dataflow
+from barnabas.wire.partitions import TopicPartition
 
 STALL_MS: Final = 30_000
 """A restore that stalls for this long looks up the end of its changelogs again."""

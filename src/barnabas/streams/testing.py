@@ -17,7 +17,7 @@ from barnabas.serialization.base import Context, Part
 from barnabas.streams.topology.batches import AsyncCalls, OutputBatch, RecordColumns
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.executor import GlobalExecutor, TaskExecutor
-from barnabas.streams.topology.engine.inputs import Progress
+from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.engine.merge import Ordering
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.engine.task import TaskMetrics
@@ -99,7 +99,7 @@ class TopologyTestDriver:
         self._timing = timing = Timing(self._plan, sorts=False)
         in_order = frozenset(source for source in timing.sources if not is_held_back(source))
         self._ordering = Ordering(timing, in_order)
-        self._passed: dict[SourceNode, Progress] = {}
+        self._passed: dict[SourceNode, UpstreamProgress] = {}
         self._now_ms = start_ms
         self._offsets: dict[str, int] = {}
         self._unread: dict[str, deque[RawRecord]] = {}
@@ -342,7 +342,7 @@ class TopologyTestDriver:
             )
             watermark = max(sink.watermark, min(sink.sent, held[source]))
             others = (times[number].source(timing.topic(s)).time for s in timing.siblings(source))
-            progress = Progress(watermark, min(held[source], max(others, default=-1)))
+            progress = UpstreamProgress(watermark, min(held[source], max(others, default=-1)))
             if progress != self._passed.get(source):
                 self._passed[source], task = progress, self._tasks[number]
                 task.observe(timing.topic(source), progress)

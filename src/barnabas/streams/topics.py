@@ -15,7 +15,7 @@ from barnabas.streams.assignor import TaskId
 from barnabas.streams.config import Settings
 from barnabas.streams.protocol import Topics
 from barnabas.streams.topology.errors import TopologyError
-from barnabas.streams.topology.plan import Layout, Plan
+from barnabas.streams.topology.plan import Layout, TopologyPlan
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -24,7 +24,7 @@ PROPAGATION_MS: Final = 2_000
 """How long a broker may take to hear of a new topic before it counts as missing."""
 
 
-class Access(NamedTuple):
+class MetadataAccess(NamedTuple):
     """An application's connection for metadata, and its settings."""
 
     cluster: Cluster
@@ -32,7 +32,7 @@ class Access(NamedTuple):
     settings: Settings
 
 
-def topology_hash(plan: Plan) -> str:
+def topology_hash(plan: TopologyPlan) -> str:
     """Equal for topologies whose instances can share tasks."""
     shape = [
         (
@@ -51,7 +51,7 @@ def topic_id(topic: TopicState) -> str:
 
 
 async def describe(
-    cluster: Cluster, plan: Plan, others: Iterable[str] | None = ()
+    cluster: Cluster, plan: TopologyPlan, others: Iterable[str] | None = ()
 ) -> dict[str, TopicState]:
     """Those of the plan's topics and of `others` (None: all) that exist. Raises `TopologyError`."""
     subs = (*plan.subtopologies.values(), *plan.global_subtopologies.values())
@@ -68,12 +68,12 @@ async def describe(
     return found
 
 
-def layout_of(plan: Plan, found: Mapping[str, TopicState]) -> Layout:
+def layout_of(plan: TopologyPlan, found: Mapping[str, TopicState]) -> Layout:
     """Raises `TopologyError`."""
     return plan.layout({name: len(each.partitions) for name, each in found.items()})
 
 
-async def current_topics(cluster: Cluster, plan: Plan) -> Topics:
+async def current_topics(cluster: Cluster, plan: TopologyPlan) -> Topics:
     """The topics as they are. Waits a moment for new inputs, then raises `TopologyError`."""
     clock = cluster.ports.clock
     deadline = clock.monotonic_ms() + PROPAGATION_MS
@@ -91,7 +91,9 @@ async def current_topics(cluster: Cluster, plan: Plan) -> Topics:
     return Topics(layout, {name: found[name].id.hex() for name in tracked if name in found})
 
 
-async def changelog_ends(cluster: Cluster, plan: Plan, topics: Topics) -> dict[TaskId, int | None]:
+async def changelog_ends(
+    cluster: Cluster, plan: TopologyPlan, topics: Topics
+) -> dict[TaskId, int | None]:
     """The sum of the end offsets of each task's changelogs; None for a task without any."""
     logs = {
         task: [
@@ -107,7 +109,7 @@ async def changelog_ends(cluster: Cluster, plan: Plan, topics: Topics) -> dict[T
     }
 
 
-def output_topics(plan: Plan, settings: Settings) -> list[str]:
+def output_topics(plan: TopologyPlan, settings: Settings) -> list[str]:
     """The topics that the application writes, apart from internal ones."""
     sinks = {topic for sub in plan.subtopologies.values() for topic in sub.sink_topics}
     task = settings.task
@@ -117,7 +119,7 @@ def output_topics(plan: Plan, settings: Settings) -> list[str]:
     return sorted(sinks - plan.internal_topics.keys())
 
 
-async def check_sinks(access: Access, plan: Plan) -> None:
+async def check_sinks(access: MetadataAccess, plan: TopologyPlan) -> None:
     """Have the cluster create the output topics, or raise `TopologyError`."""
     for topic in output_topics(plan, access.settings):
         try:

@@ -23,17 +23,17 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import NamedTuple, TypeAlias
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.streams.assignor import TaskId
 from barnabas.streams.config import Settings
 from barnabas.streams.protocol import Topics
-from barnabas.streams.topology.engine.inputs import Progress
+from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.engine.metadata import EXACT, SourceTimes, TaskTimes
 from barnabas.streams.topology.engine.watermark import FOLLOWS_INPUT
 from barnabas.streams.topology.graph import Node, SinkNode, SourceNode, ancestors
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.timing import Timing, is_held_back, sources_of
 from barnabas.streams.topology.windows import FOREVER
+from barnabas.wire.partitions import TopicPartition
 
 Offsets: TypeAlias = Mapping[TopicPartition, int]
 
@@ -41,7 +41,7 @@ Offsets: TypeAlias = Mapping[TopicPartition, int]
 class Dataflow:
     """Which partitions feed which, for one layout of the topics."""
 
-    def __init__(self, plan: Plan, topics: Topics, *, sorts: bool) -> None:
+    def __init__(self, plan: TopologyPlan, topics: Topics, *, sorts: bool) -> None:
         self.topics = topics
         self.sorts = sorts
         self.timing = timing = Timing(plan, sorts=sorts)
@@ -90,7 +90,7 @@ class Dataflow:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class CommitSnapshot:
     """What the application had committed at one moment, and the ends of its inputs after that."""
 
     offsets: Offsets = field(default_factory=dict)
@@ -125,10 +125,10 @@ class _Flow(NamedTuple):
 class Readings(NamedTuple):
     """The latest reading and two earlier ones, which are empty until the time has passed."""
 
-    now: Reading
-    aged: Reading
+    now: CommitSnapshot
+    aged: CommitSnapshot
     """At least `source.idle.ms` old."""
-    old: Reading
+    old: CommitSnapshot
     """Old enough to show how fast a partition's time advances."""
 
 
@@ -179,24 +179,24 @@ class Survey:
                         found.setdefault(task, []).append(node)
         return found
 
-    def progress(self, name: TopicPartition) -> Progress:
+    def progress(self, name: TopicPartition) -> UpstreamProgress:
         """What holds for a partition's records from its end on."""
         steps = self._keep_timestamps.get(self._flow.task_of[name], ())
         return self._progress(name)._replace(keep_timestamps=steps)
 
-    def _progress(self, name: TopicPartition) -> Progress:
+    def _progress(self, name: TopicPartition) -> UpstreamProgress:
         topic, _ = name
         source, task = self._flow.source_of[topic], self._flow.task_of[name]
         activity, watermark, held = self._into(name)
         if source.writer is None:
-            return Progress(watermark, idle=self._flow.peers[source] <= self._idle_sources)
+            return UpstreamProgress(watermark, idle=self._flow.peers[source] <= self._idle_sources)
         if activity is _Activity.BUSY:
-            return Progress(watermark, held)
+            return UpstreamProgress(watermark, held)
         # A table that has nothing new has all rows for the records that are there now.
         current = activity is _Activity.IDLE and source in self._timing.tables
         ends = (self._now if current else self._aged).ends
         free = {t: ends.get((t, n), 0) for t, n in self._flow.topics.inputs(task)}
-        return Progress(watermark, self._cap(name, self._aged), True, free)
+        return UpstreamProgress(watermark, self._cap(name, self._aged), True, free)
 
     def _inputs_before(self, source: SourceNode) -> list[TopicPartition]:
         """The input partitions for whose time a repartition topic waits."""
@@ -241,7 +241,7 @@ class Survey:
         timed = source.writer and self._timing.sub_of[source].id in self._timing.timed
         return not timed or self._closes_idle or done.cap >= self._cap(name, self._now)
 
-    def _cap(self, name: TopicPartition, reading: Reading) -> int:
+    def _cap(self, name: TopicPartition, reading: CommitSnapshot) -> int:
         """How far the other inputs may take the watermark past an idle repartition topic."""
         topic, _ = name
         timing, source = self._timing, self._flow.source_of[topic]
@@ -251,7 +251,7 @@ class Survey:
             return held
         return min(held, max([watermark, *(times.source(timing.topic(o)).time for o in others)]))
 
-    def _committed(self, name: TopicPartition, reading: Reading) -> SourceTimes:
+    def _committed(self, name: TopicPartition, reading: CommitSnapshot) -> SourceTimes:
         topic, _ = name
         source = self._timing.topic(self._flow.source_of[topic])
         return reading.of(self._flow.task_of[name]).source(source)

@@ -19,7 +19,6 @@ from barnabas import Admin, AdminError, OffsetAndMetadata
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.errors import ClientError, broker_error
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.events import CommitAnswered
 from barnabas.client.timeout import within
 from barnabas.ports import Ports
@@ -50,12 +49,13 @@ from barnabas.streams.restore import RestoreProgress, find_rollbacks
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.task import SLICE_MS, Task, TaskContext, TaskState
 from barnabas.streams.task_manager import TaskManager
-from barnabas.streams.topics import Access, current_topics, topology_hash
+from barnabas.streams.topics import MetadataAccess, current_topics, topology_hash
 from barnabas.streams.topology.errors import RecordError, StreamsError
 from barnabas.streams.topology.graph import SinkNode
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.timing import Timing
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 TICK_MS: Final = 100
 """The longest sleep of the loop, and so the precision of wall-clock punctuation."""
@@ -86,7 +86,7 @@ class Worker:
     def __init__(
         self,
         ports: Ports,
-        plan: Plan,
+        plan: TopologyPlan,
         settings: Settings,
         directory: StateDirectory,
         options: WorkerOptions,
@@ -105,7 +105,7 @@ class Worker:
         self._cluster = Cluster(ports, settings.addresses, settings.admin)
         self._admin = Admin.over(self._cluster)
         self._coordinator = Coordinator(self._cluster, plan.application_id)
-        self._access = Access(self._cluster, self._admin, settings)
+        self._access = MetadataAccess(self._cluster, self._admin, settings)
         self._directory = directory
         self._deployer = Deployer(self._access, plan, directory.had_changelog)
         self._readers = [
@@ -129,7 +129,7 @@ class Worker:
         self._committed_ms = self._assigned_ms = self._clock.monotonic_ms()
         self._first_commit = True
 
-    def _assemble(self, plan: Plan) -> None:
+    def _assemble(self, plan: TopologyPlan) -> None:
         """Make the parts that depend on the plan, whose names are only final after the verdict."""
         settings, directory = self.settings, self._directory
         self.plan, directory.stored_names = plan, plan.stored_names
@@ -590,7 +590,7 @@ class Worker:
                 undecided = await self.placement.sample_stores()
 
 
-def _store_shapes(plan: Plan, topic_ids: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+def _store_shapes(plan: TopologyPlan, topic_ids: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     return {
         plan.stored_name(name): (spec.fingerprint, topic_ids.get(log.name, "") if log else "")
         for sub in plan.subtopologies.values()
@@ -603,7 +603,7 @@ def _refuse_position(_batch: object, _index: int, error: Exception) -> None:
     raise StreamsError(f"Cannot write to the manifest: {error}") from error
 
 
-def _subtracts(plan: Plan) -> bool:
+def _subtracts(plan: TopologyPlan) -> bool:
     nodes = (node for sub in plan.subtopologies.values() for node in sub.nodes)
     return any(isinstance(node, SinkNode) and node.subtracts for node in nodes)
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeAlias
+
+Address: TypeAlias = tuple[str, int]
+"""A host and a port."""
 
 DEFAULT_PORT: Final = 9092
 DEFAULT: Final = f"localhost:{DEFAULT_PORT}"
@@ -13,7 +16,7 @@ DEFAULT: Final = f"localhost:{DEFAULT_PORT}"
 _HOST_PORT: Final = r"(?:[\w%.+-]*://)?\[?([\w%.:-]*)\]?:([0-9]{1,10})"
 
 
-def host_port(text: str) -> tuple[str, int] | None:
+def host_port(text: str) -> Address | None:
     """Split `HOST:PORT` or `[IPV6]:PORT`; None for any other form.
 
     As in Kafka, a listener name in front (`PLAINTEXT://`) is ignored, the host may be empty, and
@@ -23,7 +26,7 @@ def host_port(text: str) -> tuple[str, int] | None:
     return (found[1], int(found[2])) if found and int(found[2]) < 1 << 31 else None
 
 
-def parse_address(text: str) -> tuple[str, int]:
+def parse_address(text: str) -> Address:
     """An address to connect to. The port defaults to 9092. Raises `ValueError`."""
     bare = text.strip().rpartition("://")[2].removesuffix("/")
     found = host_port(bare if ":" in bare and bare[-1] != "]" else f"{bare}:{DEFAULT_PORT}")

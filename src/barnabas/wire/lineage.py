@@ -215,7 +215,7 @@ def locate_seen(seen: Seen, current: Seen, *, replaced: bool) -> Verdict:
     return Verdict(Kinship.FOREIGN, None, reason)
 
 
-class Place(NamedTuple):
+class NodeLocation(NamedTuple):
     """Where a node runs. `inode` and `changed_ns` (ctime) are those of `meta.properties`.
 
     Other nodes reach it on `listener` at `host` and `port`. `controllers` are the configured addresses
@@ -231,16 +231,16 @@ class Place(NamedTuple):
     controllers: Collection[str]
     changed_ns: int = 0
 
-    def same_files(self, other: Place) -> bool:
+    def same_files(self, other: NodeLocation) -> bool:
         """A copy differs in both. Some mounts renumber inodes, and `chown` changes the ctime."""
         return self.inode == other.inode or 0 < self.changed_ns == other.changed_ns
 
-    def shares_controllers(self, other: Place) -> bool:
+    def shares_controllers(self, other: NodeLocation) -> bool:
         """Whether nodes at both places would join one cluster."""
         return not set(self.controllers).isdisjoint(other.controllers)
 
 
-def copied(former: Place, now: Place, *, remains: bool, answers: bool) -> str | None:
+def copied(former: NodeLocation, now: NodeLocation, *, remains: bool, answers: bool) -> str | None:
     """What shows that a directory is a copy. A new path, address or host name alone does not.
 
     The original `remains` at its former path, or `answers` at its former address.

@@ -21,7 +21,7 @@ Times: TypeAlias = Mapping[tuple[str, ...], int]
 _TOKEN: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?[0-9][0-9.eE+-]*)')
 
 
-class Place(NamedTuple):
+class FieldLocation(NamedTuple):
     """Where a field is: `holder[name]`."""
 
     holder: Any
@@ -65,7 +65,7 @@ def parse(data: bytes | None) -> Times:
     }
 
 
-def places(holder: Any, steps: Sequence[str]) -> Iterator[Place]:
+def places(holder: Any, steps: Sequence[str]) -> Iterator[FieldLocation]:
     """The fields that the steps can mean.
 
     JSON that is read without a schema can have an envelope, and has some maps as lists of pairs.
@@ -80,17 +80,17 @@ def places(holder: Any, steps: Sequence[str]) -> Iterator[Place]:
             yield from places(inner, ("payload", *steps[1:]))
 
 
-def _children(holder: Any, name: str) -> Iterator[Place]:
+def _children(holder: Any, name: str) -> Iterator[FieldLocation]:
     if isinstance(holder, dict):
         keys = [name] if name in holder else [key for key in holder if str(key) == name]
-        yield from (Place(holder, key) for key in keys)
+        yield from (FieldLocation(holder, key) for key in keys)
     elif isinstance(holder, list):
         # Pairs come first: an index into them could lead to a key that looks like the time.
         for pair in holder if holder and isinstance(holder[0], list) else ():
             if isinstance(pair, list) and len(pair) == 2 and str(pair[0]) == name:
-                yield Place(pair, 1)
+                yield FieldLocation(pair, 1)
         if name.isdecimal() and len(name) < 10 and int(name) < len(holder):
-            yield Place(holder, int(name))
+            yield FieldLocation(holder, int(name))
 
 
 def milliseconds(micros: int) -> str:

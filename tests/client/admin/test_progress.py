@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from barnabas.client.admin.errors import AdminError, item_text
-from barnabas.client.admin.progress import COORDINATOR, LEADER, UNKNOWN_RETRIES, Progress
+from barnabas.client.admin.progress import COORDINATOR, LEADER, UNKNOWN_RETRIES, CallProgress
 from barnabas.client.errors import ClientError, ConnectionLost, RequestTimedOut
 from barnabas.wire.errors import ErrorCode, KafkaError, UnsupportedVersion
 
@@ -14,8 +14,8 @@ REFUSED = KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
 LATE = RequestTimedOut("no answer within 1 s")
 
 
-def of(*items: str) -> Progress[str, int]:
-    return Progress(items, COORDINATOR)
+def of(*items: str) -> CallProgress[str, int]:
+    return CallProgress(items, COORDINATOR)
 
 
 def test_all_that_is_answered_is_the_outcome_in_the_order_asked() -> None:
@@ -71,7 +71,7 @@ def test_an_item_that_times_out_fails_with_its_last_error() -> None:
 
 
 def test_a_topic_that_no_node_knows_is_asked_for_again_a_few_times_only() -> None:
-    progress: Progress[str, int] = Progress(["t", "u"], LEADER)
+    progress: CallProgress[str, int] = CallProgress(["t", "u"], LEADER)
     unknown = KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     for _ in range(UNKNOWN_RETRIES):
         progress.answered(

@@ -13,10 +13,10 @@ from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.engine import MAX_ERRORS, Engine
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import NEXT_FETCH_DELAY_MS, QUIET_MS
 from barnabas.client.producer.sender import Sender
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 from tests.client.fake_node import PORT, FakeNode, refuse, serve
 from tests.client.simulated import play
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from barnabas.client.config import ProducerConfig
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.core import ProducerCore
 from barnabas.records.batch import read_header
 from barnabas.records.record import read_records
@@ -34,10 +34,10 @@ class Rig:
         self.ids += 1
         self.core.identified(100 + self.ids, 0)
 
-    def add(self, value: bytes = b"v" * 80, partition: int | None = 0) -> Batch:
+    def add(self, value: bytes = b"v" * 80, partition: int | None = 0) -> ProducerBatch:
         return self.core.records.append("t", partition, None, value, 1, (), self.now)
 
-    def values(self, batch: Batch) -> list[bytes | None]:
+    def values(self, batch: ProducerBatch) -> list[bytes | None]:
         assert batch.data is not None
         return [record.value for record in read_records(batch.data, limit=1 << 20)]
 
@@ -47,38 +47,38 @@ class Rig:
     def is_full(self) -> bool:
         return self.core.records.full
 
-    def full_batches(self, count: int, partition: int = 0) -> list[Batch]:
+    def full_batches(self, count: int, partition: int = 0) -> list[ProducerBatch]:
         """Batches of one record each, closed."""
         batches = [self.add(b"v" * 150, partition) for _ in range(count)]
         self.core.close_batches()
         return batches
 
-    def calls(self, leader: Callable[[str, int], int] = one_node) -> dict[int, list[Batch]]:
+    def calls(self, leader: Callable[[str, int], int] = one_node) -> dict[int, list[ProducerBatch]]:
         calls = self.core.drain(leader, self.now)
         for queue in self.core._queues.values():
             queue.proven |= self.proven
         return calls
 
-    def drain(self, leader: Callable[[str, int], int] = one_node) -> list[Batch]:
+    def drain(self, leader: Callable[[str, int], int] = one_node) -> list[ProducerBatch]:
         return [b for batches in self.calls(leader).values() for b in batches]
 
-    def drain_all(self) -> list[Batch]:
-        sent: list[Batch] = []
+    def drain_all(self) -> list[ProducerBatch]:
+        sent: list[ProducerBatch] = []
         while batches := self.drain():
             sent += batches
         return sent
 
-    def acknowledge(self, batch: Batch, offset: int = 0) -> None:
+    def acknowledge(self, batch: ProducerBatch, offset: int = 0) -> None:
         self.core.request_done(NODE)
         self.core.acknowledged(batch, offset, -1)
 
-    def fail(self, batch: Batch, error: ErrorCode | Exception) -> None:
+    def fail(self, batch: ProducerBatch, error: ErrorCode | Exception) -> None:
         self.core.request_done(NODE)
         cause = KafkaError(error) if isinstance(error, ErrorCode) else error
         self.core.failed(batch, cause, self.now)
 
 
-def stamp(batch: Batch) -> tuple[int, int, int]:
+def stamp(batch: ProducerBatch) -> tuple[int, int, int]:
     assert batch.data is not None
     header = read_header(batch.data)
     return header.producer_id, header.producer_epoch, header.base_sequence

@@ -10,7 +10,7 @@ import pytest
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.accumulator import Accumulator
-from barnabas.client.producer.batches import NO_IDENTITY, Batch, BatchState
+from barnabas.client.producer.batches import NO_IDENTITY, BatchState, ProducerBatch
 from barnabas.client.producer.rows import CHUNK_BYTES, CHUNK_RECORDS, checked
 from barnabas.records.compression import Codec
 from barnabas.records.kernels.hashing import murmur2
@@ -20,7 +20,7 @@ from barnabas.records.record import Headers, Record, read_records
 LIMIT = 1 << 20
 
 
-def stored(batch: Batch) -> list[Record]:
+def stored(batch: ProducerBatch) -> list[Record]:
     batch.stamp(Codec.NONE, None, NO_IDENTITY, -1)
     return list(read_records(batch.data or b"", limit=LIMIT))
 
@@ -30,7 +30,7 @@ class Gathered:
 
     def __init__(self, partitions: int = 1, **config: int) -> None:
         self.config = ProducerConfig(**{"batch_size": 1000, **config})  # type: ignore[arg-type]
-        self.batches: list[Batch] = []
+        self.batches: list[ProducerBatch] = []
         chance = Random(1)
         self.records = Accumulator(
             self.config, chance.randrange, self.batches.append, lambda _topic, all_: [0] * len(all_)
@@ -44,7 +44,7 @@ class Gathered:
         partition: int | None = None,
         headers: list[Headers] | None = None,
         timestamps: list[int] | int = 5,
-    ) -> list[tuple[Batch, int, int]]:
+    ) -> list[tuple[ProducerBatch, int, int]]:
         rows = checked(values, keys, timestamps, headers, LIMIT)
         return [
             piece

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from barnabas.client.config import ProducerConfig
-from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.client.producer.compression import PACKED_BYTES, BackgroundCompression
 from barnabas.records.compression import Codec
 from barnabas.records.kernels.inflating import decompress
@@ -51,9 +51,9 @@ class Harness:
         return made
 
 
-def closed(size: int = PACKED_BYTES) -> Batch:
+def closed(size: int = PACKED_BYTES) -> ProducerBatch:
     """A batch of one record that takes no more."""
-    batch = Batch("t", 0, 0, 1_000)
+    batch = ProducerBatch("t", 0, 0, 1_000)
     batch.content.add(None, bytes(size), 1, ())
     batch.content.size += size
     batch.state = BatchState.READY

@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import ConnectionLost, DeliveryFailed, RecordTooLarge
-from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.records.compression import Codec
 from barnabas.records.record import read_records
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -177,7 +177,7 @@ def test_no_leader_asks_for_metadata() -> None:
 def test_an_acknowledgement_finishes_a_batch() -> None:
     rig = ready()
     [batch] = rig.full_batches(1)
-    told: list[Batch] = []
+    told: list[ProducerBatch] = []
     batch.listeners.append(told.append)
     rig.drain()
     rig.acknowledge(batch, 42)

@@ -11,7 +11,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.errors import ClientError, DeliveryFailed, RecordTooLarge
 from barnabas.client.producer import compression
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.sender import Sender
 from barnabas.records.compression import Codec
@@ -98,14 +98,14 @@ def test_many_are_neither_lost_nor_doubled_whatever_the_connection_does(
     number: int, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every other time they are compressed beside the loop."""
-    packed: list[Batch] = []
-    pack = Batch.pack
+    packed: list[ProducerBatch] = []
+    pack = ProducerBatch.pack
 
-    def noted(batch: Batch, codec: Codec, level: int | None) -> Callable[[], bytes]:
+    def noted(batch: ProducerBatch, codec: Codec, level: int | None) -> Callable[[], bytes]:
         packed.append(batch)
         return pack(batch, codec, level)
 
-    monkeypatch.setattr(Batch, "pack", noted)
+    monkeypatch.setattr(ProducerBatch, "pack", noted)
     monkeypatch.setattr(compression, "PACKED_BYTES", 0)
     chance = Random(f"{seed}/many/{number}")
 

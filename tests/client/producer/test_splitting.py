@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import ConnectionLost, DeliveryFailed
-from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.deliveries import Deliveries, Delivery, RecordRange
 from barnabas.client.producer.sender import Sender
@@ -35,7 +35,7 @@ def rig(**config: object) -> Rig:
     return found
 
 
-def gather(at: Rig, count: int, size: int = 100) -> Batch:
+def gather(at: Rig, count: int, size: int = 100) -> ProducerBatch:
     """A closed batch of so many records, numbered."""
     batches = {at.add(b"%04d" % n + b"v" * (size - 4)) for n in range(count)}
     at.core.close_batches()
@@ -43,13 +43,13 @@ def gather(at: Rig, count: int, size: int = 100) -> Batch:
     return batch
 
 
-def numbers(at: Rig, batch: Batch) -> list[int]:
+def numbers(at: Rig, batch: ProducerBatch) -> list[int]:
     return [int((value or b"")[:4]) for value in at.values(batch)]
 
 
-def sent_one_by_one(at: Rig) -> list[Batch]:
+def sent_one_by_one(at: Rig) -> list[ProducerBatch]:
     """What goes out when every batch is acknowledged before the next is asked for."""
-    sent: list[Batch] = []
+    sent: list[ProducerBatch] = []
     while some := at.drain():
         (batch,) = some
         sent.append(batch)
@@ -218,7 +218,7 @@ def test_what_is_behind_waits_and_keeps_its_place() -> None:
     assert stamp_of(behind) == (101, 10)
 
 
-def stamp_of(batch: Batch) -> tuple[int, int]:
+def stamp_of(batch: ProducerBatch) -> tuple[int, int]:
     return 101, batch.base_sequence
 
 
@@ -415,7 +415,7 @@ class Log:
         self.recent: deque[tuple[int, int, int]] = deque(maxlen=5)
         self.epoch = 0
 
-    def append(self, at: Rig, batch: Batch) -> int | ErrorCode:
+    def append(self, at: Rig, batch: ProducerBatch) -> int | ErrorCode:
         assert batch.data is not None
         header = read_header(batch.data)
         if len(batch.data) > self.limit:
@@ -452,13 +452,13 @@ def test_whatever_the_limit_does_each_record_is_stored_once_in_order(
     at, log = rig(batch_size=1024, compression=codec), Log()
     at.proven = False
     added: list[Delivery] = []
-    flying: deque[tuple[Batch, int | ErrorCode]] = deque()
+    flying: deque[tuple[ProducerBatch, int | ErrorCode]] = deque()
 
     def send() -> None:
         while batches := at.drain():
             flying.extend((batch, log.append(at, batch)) for batch in batches)
 
-    def answer(outcome: int | ErrorCode | Exception, batch: Batch) -> None:
+    def answer(outcome: int | ErrorCode | Exception, batch: ProducerBatch) -> None:
         if isinstance(outcome, ErrorCode | Exception):
             at.fail(batch, outcome)
         else:

@@ -6,9 +6,13 @@ import pytest
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import ClientError, DeliveryFailed
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.core import ProducerCore
-from barnabas.client.producer.transaction_core import FATAL_OF_COORDINATOR, State, TransactionCore
+from barnabas.client.producer.transaction_core import (
+    FATAL_OF_COORDINATOR,
+    TransactionCore,
+    TransactionPhase,
+)
 from barnabas.records.batch import TRANSACTIONAL_BIT, read_header
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -38,7 +42,7 @@ def test_records_belong_into_a_transaction(steps: tuple[str, ...], told: str) ->
         else:
             getattr(core, step)()
     with pytest.raises(RuntimeError, match=told):
-        core.require(State.OPEN)
+        core.require(TransactionPhase.OPEN)
 
 
 def test_a_partition_must_be_known_before_a_batch_leaves() -> None:
@@ -74,13 +78,13 @@ def test_after_an_error_only_an_abort_is_left() -> None:
     error = KafkaError(ErrorCode.INVALID_RECORD)
     core.failed(error)
     with pytest.raises(KafkaError, match="INVALID_RECORD"):
-        core.require(State.OPEN)
+        core.require(TransactionPhase.OPEN)
     with pytest.raises(KafkaError, match="INVALID_RECORD"):
         core.commit()
     assert not core.may_send(P0)
     core.abort()
     core.failed(KafkaError(ErrorCode.INVALID_RECORD))  # of what was dropped
-    assert core.state is State.ENDING
+    assert core.state is TransactionPhase.ENDING
     core.ready()
     core.begin(implicit=False)
 
@@ -100,7 +104,7 @@ def test_a_batch_with_an_old_epoch_does_not_end_the_producer() -> None:
     """The coordinator decides whether it is fenced (KIP-588)."""
     core = opened()
     core.failed(KafkaError(ErrorCode.INVALID_PRODUCER_EPOCH))
-    assert core.state is State.FAILED
+    assert core.state is TransactionPhase.FAILED
 
 
 class Rig:
@@ -116,14 +120,14 @@ class Rig:
         self.transaction.begin(implicit=False)
         self.transaction.knows([P0])
 
-    def send(self, count: int) -> list[Batch]:
+    def send(self, count: int) -> list[ProducerBatch]:
         batches = [
             self.core.records.append("t", 0, None, b"v" * 150, 1, (), 0) for _ in range(count)
         ]
         self.core.close_batches()
         return batches
 
-    def drain(self) -> list[Batch]:
+    def drain(self) -> list[ProducerBatch]:
         calls = self.core.drain(lambda _topic, _partition: 1, 10_000)
         return [batch for batches in calls.values() for batch in batches]
 
@@ -145,7 +149,7 @@ def test_a_failed_batch_fails_the_transaction_and_no_epoch_is_invented(code: Err
     rig.core.request_done(1)
     rig.core.failed(first, KafkaError(code), 0)
     assert first.done
-    assert rig.transaction.state is State.FAILED
+    assert rig.transaction.state is TransactionPhase.FAILED
     assert rig.drain() == []
     assert rig.core.identity == (7, 3)
     rig.transaction.abort()
@@ -187,7 +191,7 @@ def test_an_end_that_was_interrupted_can_only_be_aborted(step: str) -> None:
     getattr(core, step)()
     core.interrupted(ClientError("was cancelled"))
     with pytest.raises(ClientError, match="was cancelled"):
-        core.require(State.OPEN)
+        core.require(TransactionPhase.OPEN)
     core.abort()
     core.ready()
     core.begin(implicit=False)

@@ -10,7 +10,7 @@ from barnabas.connect import ConfigError, ConnectError, DataError
 from barnabas.connect.change_events import is_unavailable
 from barnabas.connect.config import parsed
 from barnabas.connect.connector import SourceContext, position_key
-from barnabas.connect.connectors.capture.jobs import Job, Jobs
+from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import UNCHANGED
 from barnabas.connect.connectors.capture.large_offsets import LargeField
 from barnabas.connect.connectors.capture.selection import Selection, patterns
@@ -26,9 +26,9 @@ from barnabas.connect.connectors.postgres.pgoutput import Begin
 from barnabas.connect.connectors.postgres.position import (
     Diverged,
     Origin,
-    Progress,
     Server,
     Slot,
+    WalProgress,
     mismatch,
 )
 from barnabas.connect.connectors.postgres.settings import SETTINGS
@@ -69,7 +69,7 @@ def test_an_offset_is_checked_against_the_server_and_the_slot(changes, slot, wor
 def test_an_offset_of_the_first_release_may_be_behind_its_slot():
     stored = {"lsn": 95, "lsn_proc": 95, "lsn_commit": 100}
     assert mismatch(stored, SERVER, Slot(150), trust_slot=False) is None
-    assert Progress(stored, 150, "p").offset()["lsn_commit"] == 150
+    assert WalProgress(stored, 150, "p").offset()["lsn_commit"] == 150
 
 
 def stream(progress, log, confirmed):
@@ -94,7 +94,7 @@ def test_each_change_is_sent_once_wherever_offsets_and_restarts_fall(seed):
         log = [(lsn, chance.randrange(4)) for lsn in range(10, 100, 10)]
         stored, confirmed, sent, done = {}, 5, [], False
         while not done:
-            progress, pending = Progress(stored, confirmed, "p"), []
+            progress, pending = WalProgress(stored, confirmed, "p"), []
             for change in stream(progress, log, confirmed):
                 pending += [change] if change else []
                 if chance.random() < 0.4:
@@ -109,12 +109,12 @@ def test_each_change_is_sent_once_wherever_offsets_and_restarts_fall(seed):
 
 @pytest.mark.parametrize("other", [[(10, 1), (40, 1)], [(10, 1), (15, 1), (40, 1)]])
 def test_another_log_before_the_offset_is_noticed(other):
-    first = Progress({}, 5, "p")
+    first = WalProgress({}, 5, "p")
     list(stream(first, [(10, 1), (20, 1)], 5))
     with pytest.raises(Diverged):
-        list(stream(Progress(first.offset(), 5, "p"), other, 5))
+        list(stream(WalProgress(first.offset(), 5, "p"), other, 5))
     moved_by_a_user = first.offset() | {"lsn_commit": 30}
-    assert (40, 0) in stream(Progress(moved_by_a_user, 5, "p"), other, 5)
+    assert (40, 0) in stream(WalProgress(moved_by_a_user, 5, "p"), other, 5)
 
 
 def test_a_key_never_lacks_a_column_and_is_within_what_a_delete_has():
@@ -243,7 +243,7 @@ def test_rows_are_sent_again_only_if_a_schema_change_alters_them(columns, resent
 
 def test_a_chunk_waits_until_the_database_shows_all_that_was_streamed():
     jobs, streamed, wrapped = Jobs(None), Streamed(), 1 << 32
-    jobs.add(Job(9, True, last=["a"]))
+    jobs.add(SnapshotJob(9, True, last=["a"]))
     assert Jobs(jobs.dump()).queue == jobs.queue
     streamed.note(wrapped - 1)
     assert not streamed.is_current(Visibility.parse(f"1:{wrapped - 1}:"))

@@ -7,7 +7,7 @@ import pytest
 
 from barnabas.connect.connectors.mysql import binlog
 from barnabas.connect.connectors.mysql.gtids import MySqlGtids
-from barnabas.connect.connectors.mysql.position import Log, mismatch
+from barnabas.connect.connectors.mysql.position import ServerBinlog, mismatch
 from barnabas.connect.connectors.mysql.statements import statement_of
 from barnabas.connect.connectors.mysql.transactions import Assembler
 
@@ -104,7 +104,7 @@ def test_a_set_of_gtids_behaves_as_a_set(seed):
     ],
 )
 def test_an_offset_is_checked_against_the_servers_log(stored, gtids, words):
-    log = Log("this", {"log.2": 500}, 7, MySqlGtids(f"{A}:1-9"), MySqlGtids(f"{A}:1-3"))
+    log = ServerBinlog("this", {"log.2": 500}, 7, MySqlGtids(f"{A}:1-9"), MySqlGtids(f"{A}:1-3"))
     offset = {"server": "this", "file": "log.2", "pos": 500, "created": 7} | stored
     found = mismatch(offset, gtids and MySqlGtids(gtids), log)
     assert found is None if words is None else words in str(found)

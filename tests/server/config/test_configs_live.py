@@ -174,12 +174,12 @@ def _theirs(row: list[Any]) -> describe.Entry:
     return describe.Entry(
         name=name,
         value=value,
-        source=describe.Source(SOURCES[source]),
+        source=describe.ConfigSource(SOURCES[source]),
         type_id=0 if kind == "UNKNOWN" else describe.TYPE_IDS[kind.lower()],
         sensitive=sensitive,
         read_only=read_only,
         synonyms=tuple(
-            describe.Synonym(other, text, describe.Source(SOURCES[place]))
+            describe.Synonym(other, text, describe.ConfigSource(SOURCES[place]))
             for other, text, place in synonyms
         ),
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from barnabas.server.config import definitions
 from barnabas.server.config.describe import (
+    ConfigSource,
     Entry,
-    Source,
     Synonym,
     describe_broker,
     describe_client_metrics,
@@ -26,7 +26,7 @@ def test_a_topic_without_configs_shows_all_but_the_hidden() -> None:
     entries = describe_topic(broker_config(), {})
     shown = [key.name for key in definitions.TOPIC.values() if not key.hidden]
     assert [entry.name for entry in entries] == sorted(shown)
-    assert {entry.source for entry in entries} == {Source.DEFAULT}
+    assert {entry.source for entry in entries} == {ConfigSource.DEFAULT}
 
 
 def test_a_topics_value_overrides_the_nodes() -> None:
@@ -37,16 +37,16 @@ def test_a_topics_value_overrides_the_nodes() -> None:
     assert entry == Entry(
         name="retention.ms",
         value="4",
-        source=Source.TOPIC,
+        source=ConfigSource.TOPIC,
         type_id=5,
         sensitive=False,
         read_only=False,
         synonyms=(
-            Synonym("retention.ms", "4", Source.TOPIC),
-            Synonym("log.retention.ms", "3", Source.DYNAMIC_BROKER),
-            Synonym("log.retention.ms", "2", Source.DYNAMIC_DEFAULT_BROKER),
-            Synonym("log.retention.ms", "1", Source.STATIC_BROKER),
-            Synonym("log.retention.hours", "168", Source.DEFAULT),
+            Synonym("retention.ms", "4", ConfigSource.TOPIC),
+            Synonym("log.retention.ms", "3", ConfigSource.DYNAMIC_BROKER),
+            Synonym("log.retention.ms", "2", ConfigSource.DYNAMIC_DEFAULT_BROKER),
+            Synonym("log.retention.ms", "1", ConfigSource.STATIC_BROKER),
+            Synonym("log.retention.hours", "168", ConfigSource.DEFAULT),
         ),
     )
 
@@ -54,9 +54,9 @@ def test_a_topics_value_overrides_the_nodes() -> None:
 def test_a_value_by_a_later_synonym_counts_as_default() -> None:
     config = broker_config({"log.retention.hours": "1"})
     entry = one(describe_topic(config, {}, ["retention.ms"]))
-    assert (entry.value, entry.source, entry.synonyms) == ("3600000", Source.DEFAULT, ())
+    assert (entry.value, entry.source, entry.synonyms) == ("3600000", ConfigSource.DEFAULT, ())
     entry = one(list(describe_broker(config, ["log.retention.hours"])))
-    assert (entry.value, entry.source) == ("1", Source.STATIC_BROKER)
+    assert (entry.value, entry.source) == ("1", ConfigSource.STATIC_BROKER)
     assert [synonym.value for synonym in entry.synonyms] == ["1", "168"]
 
 
@@ -82,7 +82,7 @@ def test_a_broker_shows_what_is_set_and_hides_what_is_secret() -> None:
     entries = {entry.name: entry for entry in describe_broker(config)}
     assert "hunter2" not in repr(entries)
     assert entries["ssl.keystore.password"].sensitive
-    assert entries["ssl.keystore.password"].source is Source.STATIC_BROKER
+    assert entries["ssl.keystore.password"].source is ConfigSource.STATIC_BROKER
     assert entries["listener.name.plaintext.ssl.keystore.password"].type_id == 9
     assert entries["some.name"].sensitive
     assert entries["unstable.api.versions.enable"].value == "false"
@@ -95,7 +95,7 @@ def test_a_broker_shows_what_is_set_and_hides_what_is_secret() -> None:
 def test_dynamic_only_configs_show_once_they_are_set() -> None:
     config = broker_config().with_dynamic({}, {"leader.replication.throttled.rate": "5"})
     entry = one(list(describe_broker(config, ["leader.replication.throttled.rate"])))
-    assert (entry.value, entry.source, entry.read_only) == ("5", Source.DYNAMIC_BROKER, False)
+    assert (entry.value, entry.source, entry.read_only) == ("5", ConfigSource.DYNAMIC_BROKER, False)
 
 
 def test_the_cluster_shows_only_its_own_level() -> None:
@@ -108,7 +108,7 @@ def test_the_cluster_shows_only_its_own_level() -> None:
         ("message.max.bytes", " 2 "),
         ("unknown.name", None),
     ]
-    assert entries[0].source is Source.DYNAMIC_DEFAULT_BROKER
+    assert entries[0].source is ConfigSource.DYNAMIC_DEFAULT_BROKER
     assert len(entries[0].synonyms) == 1
 
 
@@ -121,21 +121,21 @@ def test_a_group_falls_back_on_the_broker() -> None:
     config = broker_config({"group.consumer.session.timeout.ms": "46000"})
     name = "consumer.session.timeout.ms"
     entry = one(describe_group(config, {}, [name]))
-    assert (entry.value, entry.source) == ("46000", Source.STATIC_BROKER)
+    assert (entry.value, entry.source) == ("46000", ConfigSource.STATIC_BROKER)
     entry = one(describe_group(config, {name: "47000"}, [name]))
-    assert (entry.value, entry.source, len(entry.synonyms)) == ("47000", Source.GROUP, 3)
+    assert (entry.value, entry.source, len(entry.synonyms)) == ("47000", ConfigSource.GROUP, 3)
     entry = one(describe_group(config, {name: "bad"}, [name]))
     assert entry.value == "46000"
     entry = one(describe_group(config, {}, ["share.isolation.level"]))
-    assert (entry.value, entry.source) == ("read_uncommitted", Source.DEFAULT)
+    assert (entry.value, entry.source) == ("read_uncommitted", ConfigSource.DEFAULT)
 
 
 def test_a_metrics_subscription() -> None:
     entries = describe_client_metrics({"interval.ms": "1000"})
     assert [(entry.name, entry.value, entry.source) for entry in entries] == [
-        ("interval.ms", "1000", Source.CLIENT_METRICS),
-        ("match", "", Source.DEFAULT),
-        ("metrics", "", Source.DEFAULT),
+        ("interval.ms", "1000", ConfigSource.CLIENT_METRICS),
+        ("match", "", ConfigSource.DEFAULT),
+        ("metrics", "", ConfigSource.DEFAULT),
     ]
 
 
@@ -146,11 +146,11 @@ def test_the_answer_to_a_creation_names_the_level_of_each_value() -> None:
     overrides = {"flush.ms": " 7 ", "internal.segment.bytes": "8"}
     entries = {entry.name: entry for entry in describe_created_topic(config, overrides)}
     assert {name: entries[name][1:3] for name in entries if entries[name].source != 5} == {
-        "retention.ms": ("7200000", Source.STATIC_BROKER),
-        "cleanup.policy": ("delete, compact", Source.STATIC_BROKER),
-        "max.message.bytes": ("5", Source.DYNAMIC_DEFAULT_BROKER),
-        "segment.ms": ("6", Source.DYNAMIC_BROKER),
-        "flush.ms": (" 7 ", Source.TOPIC),
-        "internal.segment.bytes": ("8", Source.TOPIC),
+        "retention.ms": ("7200000", ConfigSource.STATIC_BROKER),
+        "cleanup.policy": ("delete, compact", ConfigSource.STATIC_BROKER),
+        "max.message.bytes": ("5", ConfigSource.DYNAMIC_DEFAULT_BROKER),
+        "segment.ms": ("6", ConfigSource.DYNAMIC_BROKER),
+        "flush.ms": (" 7 ", ConfigSource.TOPIC),
+        "internal.segment.bytes": ("8", ConfigSource.TOPIC),
     }
     assert entries["segment.bytes"].value == "1073741824"

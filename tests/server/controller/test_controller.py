@@ -11,7 +11,7 @@ from barnabas.server.config.cluster import cluster_properties
 from barnabas.server.controller.internal_topics import ensure_topic
 from barnabas.server.metadata.image import Partition
 from barnabas.server.metadata.releases import formatted_levels
-from barnabas.server.storage.formatting import Plan, format_node, standalone
+from barnabas.server.storage.formatting import FormatPlan, format_node, standalone
 from barnabas.testing.sim import SimWorld
 from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -281,7 +281,7 @@ def test_a_controller_finds_the_quorum_and_joins_it(joins: str, voters: set[int]
     async def format_first() -> None:
         ports, config = nodes[1].host.ports, nodes[1].config()
         levels = formatted_levels(None, {}, dynamic=True)
-        plan = Plan(CLUSTER_ID, levels, standalone(config, ports.random))
+        plan = FormatPlan(CLUSTER_ID, levels, standalone(config, ports.random))
         format_node(
             config, plan, ports.disk, ports.clock, ports.random, on_formatted=lambda _: None
         )

@@ -18,7 +18,13 @@ from barnabas.server.coordinators.loading import RECORDS_AT_ONCE, DamagedAt, Loa
 from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.replicas.append import append_own
-from barnabas.server.scheduling.scheduler import BACKGROUND, MAX_CHECKS, SLICE_NS, Job, Scheduler
+from barnabas.server.scheduling.scheduler import (
+    BACKGROUND,
+    MAX_CHECKS,
+    SLICE_NS,
+    Scheduler,
+    SlicedJob,
+)
 from tests.server.coordinators.harness import Desk, Numbers, Paper, at_desk
 
 pytestmark = pytest.mark.simulated
@@ -38,7 +44,7 @@ class CountedScheduler(Scheduler):
         self._shards = shards
         self._totals = [0]
 
-    async def next_slice(self, turn: Job) -> int:
+    async def next_slice(self, turn: SlicedJob) -> int:
         """Count before the turn is given away, and when it is given."""
         self._note()
         end_ns = await super().next_slice(turn)

@@ -13,9 +13,9 @@ from barnabas.records.control import EndMarker, build_marker
 from barnabas.records.record import Record, read_records
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning.cleaner import CleanerSettings, LogCleaner, Report
 from barnabas.testing.sim import SimDisk
+from barnabas.wire.partitions import TopicPartition
 from tests.server.log.world import World, read_all
 
 NOW = 1_700_000_000_000

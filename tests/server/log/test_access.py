@@ -3,7 +3,7 @@
 import pytest
 
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.datapath.log.access import BARRED_BY, Access, Work
+from barnabas.server.datapath.log.access import BARRED_BY, LogAccess, Work
 from barnabas.server.log.cleaning.cleaner import CleanerSettings, LogCleaner
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.moving import FileCopy, LogMove
@@ -103,7 +103,7 @@ def test_no_two_kinds_can_wait_for_each_other():
 
 
 def test_work_that_overlaps_its_own_kind_bars_others_until_the_last_has_ended():
-    access = Access()
+    access = LogAccess()
     access.begin(Work.MOVE)
     access.begin(Work.MOVE)
     access.end(Work.MOVE)

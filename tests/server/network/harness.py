@@ -11,7 +11,7 @@ from barnabas.server.authorization.principal import ANONYMOUS
 from barnabas.server.config.broker import BrokerConfig, default_properties
 from barnabas.server.datapath.network.connection import Connection
 from barnabas.server.datapath.network.memory_budget import budgets
-from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request import ApiRoute, Payload, Request
 from barnabas.server.datapath.network.request_times import RequestRecorder
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.network.listener import ListenerContext
@@ -129,14 +129,14 @@ class Server:
         self.config = BrokerConfig.from_properties(default_properties("/d") | (settings or {}))
         self.quotas = Quotas(self.config, self.clock)
         table = {
-            (key, version): Entry(self.handle, version >= 9, self.recorder.of(key))
+            (key, version): ApiRoute(self.handle, version >= 9, self.recorder.of(key))
             for key in (PRODUCE, METADATA, COMMIT, JOIN, HEARTBEAT)
             for version in (5, 9)
         }
         self.context = ListenerContext(
             "PLAINTEXT",
             table,
-            Entry(self.handle, False, self.recorder.of(METADATA)),
+            ApiRoute(self.handle, False, self.recorder.of(METADATA)),
             controller=False,
             principal=ANONYMOUS,
             max_request_bytes=MAX_REQUEST,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from barnabas.server.config.broker import BrokerConfig, default_properties
-from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request import ApiRoute, Payload, Request
 from barnabas.server.network.connection_limits import ConnectionLimits
 from barnabas.server.requests.limits import (
     BACKLOG_BYTES,
@@ -120,7 +120,7 @@ def test_an_exclusive_produce_is_not_overtaken() -> None:
         request.exclusive = True
         return handle(request)
 
-    server.context.table[(PRODUCE, 9)] = Entry(exclusive, True, server.recorder.of(PRODUCE))
+    server.context.table[(PRODUCE, 9)] = ApiRoute(exclusive, True, server.recorder.of(PRODUCE))
     server.feed(frame(PRODUCE, 0, version=9) + frame(PRODUCE, 1))
     assert [c for _, c, _ in server.seen] == [0]
     server.parked[0].respond(struct.pack(">i", 0))
@@ -167,7 +167,7 @@ def test_a_bug_of_ours_closes_the_connection_and_is_logged(
     def broken(_: Request) -> Payload | None:
         raise RuntimeError("broken")
 
-    server.context.table[(METADATA, 5)] = Entry(broken, False, server.recorder.of(METADATA))
+    server.context.table[(METADATA, 5)] = ApiRoute(broken, False, server.recorder.of(METADATA))
     server.feed(frame(METADATA, 0))
     assert server.transport.closed
     assert "a bug of ours" in caplog.text

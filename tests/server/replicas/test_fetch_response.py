@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.datapath.replicas.fetch_response import FetchResult, Node, encode
+from barnabas.server.datapath.replicas.fetch_response import BrokerEndpoint, FetchResult, encode
 from barnabas.server.datapath.replicas.fetch_sessions import FetchPartition, FetchSession
 from barnabas.wire import codec
 from barnabas.wire.errors import ErrorCode
@@ -64,7 +64,11 @@ def test_diverging_epoch_and_leader_hints(version: int) -> None:
         FetchResult(partition("a", TOPIC_ID, 0), ErrorCode.NONE, 10, 10, 0, diverging=(3, 8)),
         FetchResult(partition("a", TOPIC_ID, 1), ErrorCode.FENCED_LEADER_EPOCH, leader=(1, 5)),
     ]
-    nodes = [Node(1, "host", 9092, None), Node(2, "other", 9093, "rack")] if version >= 16 else []
+    nodes = (
+        [BrokerEndpoint(1, "host", 9092, None), BrokerEndpoint(2, "other", 9093, "rack")]
+        if version >= 16
+        else []
+    )
     response = decoded(version, encode(version, 77, 0, ErrorCode.NONE, results, nodes))  # type: ignore[arg-type]
     first, second = response.responses[0].partitions
     assert (first.diverging_epoch.epoch, first.diverging_epoch.end_offset) == (3, 8)

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request import ApiRoute, Payload, Request
 from barnabas.server.datapath.network.request_times import (
     PATIENT,
     SLOW_LINES,
@@ -27,7 +27,7 @@ class Timed(Server):
         self.recorder = RequestRecorder(self.clock.monotonic_ns, slow_ms)
         self.context.record = self.recorder.record
         for (key, version), entry in self.context.table.items():
-            self.context.table[key, version] = Entry(
+            self.context.table[key, version] = ApiRoute(
                 self.handle, entry.flexible, self.recorder.of(key)
             )
 
@@ -149,7 +149,7 @@ def test_what_others_made_it_wait_for_is_not_slow(caplog: pytest.LogCaptureFixtu
 @pytest.mark.parametrize("key", sorted(PATIENT))
 def test_waiting_for_other_members_is_not_slow(key: int, caplog: pytest.LogCaptureFixture) -> None:
     server = Timed(slow_ms=50)
-    server.context.table[key, 2] = Entry(server.handle, False, server.recorder.of(key))
+    server.context.table[key, 2] = ApiRoute(server.handle, False, server.recorder.of(key))
     server.answer_at_once = False
     server.feed(frame(key, 1, version=2))
     server.clock.time_ns += 500 * MS

@@ -15,7 +15,7 @@ from barnabas.server.coordinators.share.shard import (
     ShareKey,
     ShareShard,
 )
-from barnabas.server.share.partition import Acknowledgement, Batch, SharePartition
+from barnabas.server.share.partition import Acknowledgement, BatchOffsets, SharePartition
 from barnabas.server.share.settings import DeliverySettings
 from barnabas.wire.messages import initialize_share_group_state_request as initialize_request
 from barnabas.wire.messages import read_share_group_state_request as read_request
@@ -86,7 +86,7 @@ class Store:
 class Queue:
     """A share partition with its log, its coordinator and a manual clock."""
 
-    def __init__(self, log: list[Batch], **settings) -> None:
+    def __init__(self, log: list[BatchOffsets], **settings) -> None:
         self.log, self.settings, self.ms = log, DeliverySettings(**settings), 0
         self.store = Store()
         self.store.initialize()

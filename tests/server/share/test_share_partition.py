@@ -15,7 +15,7 @@ from barnabas.server.share.partition import (
     RELEASE,
     RENEW,
     Acknowledgement,
-    Batch,
+    BatchOffsets,
     SharePartition,
     parse_acknowledgements,
 )
@@ -24,8 +24,8 @@ from barnabas.wire.errors import KafkaError
 from tests.server.share.store import NOW, Queue
 
 
-def tens(count: int) -> list[Batch]:
-    return [Batch(10 * n, 10 * n + 9) for n in range(count)]
+def tens(count: int) -> list[BatchOffsets]:
+    return [BatchOffsets(10 * n, 10 * n + 9) for n in range(count)]
 
 
 def test_batches_are_acquired_whole_unless_the_limit_is_strict():
@@ -47,11 +47,16 @@ def test_one_stuck_record_closes_the_window_but_released_ones_come_again():
 
 
 def test_a_huge_batch_is_acquired_in_parts():
-    assert Queue([Batch(0, 1 << 30)], max_locks=100).fetch() == [(0, 99 + BATCH_OVERSHOOT, 1)]
+    assert Queue([BatchOffsets(0, 1 << 30)], max_locks=100).fetch() == [
+        (0, 99 + BATCH_OVERSHOOT, 1)
+    ]
 
 
 def test_holes_markers_and_deleted_records_are_archived():
-    queue = Queue([Batch(5, 6), Batch(7, 7, deliverable=False), Batch(10**9, 10**9)], max_locks=100)
+    queue = Queue(
+        [BatchOffsets(5, 6), BatchOffsets(7, 7, deliverable=False), BatchOffsets(10**9, 10**9)],
+        max_locks=100,
+    )
     assert queue.fetch() == [(5, 6, 1)]
     queue.ack(5, 5, RELEASE)
     queue.partition.log_start_moved(7, queue.now)
@@ -109,7 +114,7 @@ def test_renewal_moves_the_lock_and_fails_once_the_record_is_lost():
 
 
 def test_a_poison_record_does_not_take_its_neighbours_along():
-    queue, accepted = Queue([Batch(0, 63)]), set()
+    queue, accepted = Queue([BatchOffsets(0, 63)]), set()
     while taken := queue.fetch():
         crashes = any(first <= 20 <= last for first, last, _ in taken)
         for first, last, _ in taken:
@@ -120,7 +125,7 @@ def test_a_poison_record_does_not_take_its_neighbours_along():
 
 
 def test_the_delay_grows_to_its_maximum_and_survives_a_failover():
-    queue = Queue([Batch(0, 0)], delay_ms=1_000, delay_multiplier=3, max_delay_ms=5_000)
+    queue = Queue([BatchOffsets(0, 0)], delay_ms=1_000, delay_multiplier=3, max_delay_ms=5_000)
     assert queue.fetch()
     for delay_ms in (1_000, 3_000, 5_000):
         queue.ack(0, 0, RELEASE)
@@ -143,7 +148,7 @@ def test_a_stored_time_from_a_wrong_clock_delays_no_longer_than_the_maximum():
 
 
 def test_nothing_follows_from_a_change_before_it_is_stored():
-    queue = Queue([Batch(0, 1)], dead_letter_topic="dlq.t")
+    queue = Queue([BatchOffsets(0, 1)], dead_letter_topic="dlq.t")
     queue.fetch()
     queue.ack(0, 0, REJECT, save=False)
     queue.ack(1, 1, RELEASE, save=False)
@@ -161,7 +166,7 @@ class History:
         log, at = [], 0
         while at < 80:
             at += random.choice((0, 0, 0, 3))
-            log.append(Batch(at, at + random.randrange(7), random.random() < 0.85))
+            log.append(BatchOffsets(at, at + random.randrange(7), random.random() < 0.85))
             at = log[-1].last + 1
         self.random = random
         self.queue = Queue(

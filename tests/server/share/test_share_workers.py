@@ -14,7 +14,7 @@ from barnabas.server.share.partition import (
     REJECT,
     SPARE_RUNS,
     Acknowledgement,
-    Batch,
+    BatchOffsets,
 )
 from barnabas.wire.messages import delete_records_request as trimming
 from barnabas.wire.messages.delete_records_response import DeleteRecordsResponse
@@ -51,7 +51,7 @@ class Worked(Queue):
 
 def test_a_delay_an_excuse_and_an_error_survive_a_restart(monkeypatch):
     monkeypatch.setattr(module, "MAX_DELIVERIES", 3)
-    queue = Worked([Batch(0, 0)], delivery_limit=2, dead_letter_topic="dlq.t")
+    queue = Worked([BatchOffsets(0, 0)], delivery_limit=2, dead_letter_topic="dlq.t")
     for _ in range(6):
         queue.say(queue.take(), POSTPONED, HOUR_MS)
         queue.restart()
@@ -68,7 +68,7 @@ def test_a_delay_an_excuse_and_an_error_survive_a_restart(monkeypatch):
 
 
 def test_jobs_that_fail_together_come_back_at_different_times():
-    queue = Worked([Batch(0, 99)])
+    queue = Worked([BatchOffsets(0, 99)])
     for least_ms in (2_000, 6_000, 18_000, 54_000):
         queue.say(queue.take(), FAILED)
         delays = {run.until_ms - queue.ms for run in queue.partition.runs}
@@ -78,7 +78,7 @@ def test_jobs_that_fail_together_come_back_at_different_times():
 
 
 def test_a_crash_counts_only_against_a_job_that_ran_alone():
-    queue = Worked([Batch(0, 1)], delivery_limit=3)
+    queue = Worked([BatchOffsets(0, 1)], delivery_limit=3)
     for expected in ([0, 1], [0, 1], [0], [1], [0], [0], [0]):
         assert queue.take() == expected
         queue.partition.release_member("a", queue.now, failed=True)
@@ -91,7 +91,7 @@ def test_a_crash_counts_only_against_a_job_that_ran_alone():
 
 
 def test_suspects_start_slowly_and_hold_no_other_job_back():
-    queue = Worked([Batch(0, 29)])
+    queue = Worked([BatchOffsets(0, 29)])
     for _ in range(2):
         assert queue.take(20) == list(range(20))
         queue.partition.release_member("a", queue.now, failed=True)
@@ -109,7 +109,7 @@ def test_suspects_start_slowly_and_hold_no_other_job_back():
 
 
 def test_the_state_behind_a_long_job_stays_small():
-    queue = Worked([Batch(0, 2_000)], max_locks=100)
+    queue = Worked([BatchOffsets(0, 2_000)], max_locks=100)
     assert queue.take(1) == [0]
     while taken := queue.take():
         queue.say(taken[::2], ACCEPT)
@@ -120,7 +120,7 @@ def test_the_state_behind_a_long_job_stays_small():
 
 @pytest.mark.parametrize("jobs", [10_000, pytest.param(1_000_000, marks=pytest.mark.soak)])
 def test_a_backlog_that_is_postponed_needs_few_runs(jobs):
-    queue = Worked([Batch(0, jobs - 1)])
+    queue = Worked([BatchOffsets(0, jobs - 1)])
     while taken := queue.take(5 if queue.ms < 1_500 else 500):
         queue.partition.acknowledge(
             "a", [Acknowledgement(taken[0], taken[-1], POSTPONED, HOUR_MS)], queue.now
@@ -133,7 +133,7 @@ def test_a_backlog_that_is_postponed_needs_few_runs(jobs):
 
 @pytest.mark.parametrize("max_runs", [300, pytest.param(16_000, marks=pytest.mark.soak)])
 def test_scattered_delays_stop_at_a_limit_and_all_jobs_end(max_runs):
-    queue = Worked([Batch(0, 3 * max_runs)], max_runs=max_runs)
+    queue = Worked([BatchOffsets(0, 3 * max_runs)], max_runs=max_runs)
     while queue.partition.start <= 3 * max_runs:
         assert queue.ms < 100 * HOUR_MS
         while taken := queue.take():

@@ -16,8 +16,8 @@ from barnabas.server.metadata.releases import formatted_levels, release_level
 from barnabas.server.metadata.snapshot import read_snapshot
 from barnabas.server.storage.directories import BOOTSTRAP_CHECKPOINT, open_directories
 from barnabas.server.storage.formatting import (
+    FormatPlan,
     Formatted,
-    Plan,
     format_node,
     parse_voters,
     standalone,
@@ -48,7 +48,7 @@ def configured(**more: str) -> BrokerConfig:
 
 
 def formatted(
-    host: SimHost, config: BrokerConfig, plan: Plan, *, ignore_formatted: bool = False
+    host: SimHost, config: BrokerConfig, plan: FormatPlan, *, ignore_formatted: bool = False
 ) -> list[Formatted]:
     """What was told."""
     told: list[Formatted] = []
@@ -81,7 +81,7 @@ def host() -> SimHost:
 
 def test_a_static_quorum(host: SimHost) -> None:
     config = configured(log_dirs="/b,/a", metadata_log_dir="/m")
-    told = formatted(host, config, Plan(CLUSTER, STATIC, None))
+    told = formatted(host, config, FormatPlan(CLUSTER, STATIC, None))
     assert told == [
         Formatted("/a", False, False),
         Formatted("/b", False, False),
@@ -101,7 +101,7 @@ def test_a_static_quorum(host: SimHost) -> None:
 def test_a_dynamic_quorum_of_this_node(host: SimHost) -> None:
     config = configured(log_dirs="/a", metadata_log_dir="/m")
     voters = standalone(config, host.ports.random)
-    formatted(host, config, Plan(None, DYNAMIC, voters))
+    formatted(host, config, FormatPlan(None, DYNAMIC, voters))
     disk = host.ports.disk
     data = read(disk, "/m/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint")
     records: list[object] = []
@@ -122,10 +122,10 @@ def test_a_dynamic_quorum_of_this_node(host: SimHost) -> None:
 
 def test_what_is_formatted_is_left_alone_when_asked_to(host: SimHost) -> None:
     first = configured(log_dirs="/a")
-    formatted(host, first, Plan(CLUSTER, STATIC, None))
+    formatted(host, first, FormatPlan(CLUSTER, STATIC, None))
     before = read(host.ports.disk, "/a/meta.properties")
     both = configured(log_dirs="/a,/b")
-    plan = Plan(None, STATIC, None)
+    plan = FormatPlan(None, STATIC, None)
     with pytest.raises(BadDirectory, match="/a is formatted already"):
         formatted(host, both, plan)
     assert not host.ports.disk.exists("/b/meta.properties")
@@ -137,13 +137,16 @@ def test_what_is_formatted_is_left_alone_when_asked_to(host: SimHost) -> None:
 
 @pytest.mark.parametrize("ignore", [False, True])
 def test_what_belongs_to_others_is_refused(host: SimHost, ignore: bool) -> None:
-    formatted(host, configured(), Plan(CLUSTER, STATIC, None))
-    other = Plan("AAAAAAAAQACAAAAAAAAAAg", STATIC, None)
+    formatted(host, configured(), FormatPlan(CLUSTER, STATIC, None))
+    other = FormatPlan("AAAAAAAAQACAAAAAAAAAAg", STATIC, None)
     with pytest.raises(BadDirectory, match="belongs to node 1 of cluster"):
         formatted(host, configured(), other, ignore_formatted=ignore)
     with pytest.raises(BadDirectory, match="belongs to node 1 of cluster"):
         formatted(
-            host, configured(node_id="2"), Plan(CLUSTER, STATIC, None), ignore_formatted=ignore
+            host,
+            configured(node_id="2"),
+            FormatPlan(CLUSTER, STATIC, None),
+            ignore_formatted=ignore,
         )
 
 
@@ -151,21 +154,21 @@ def test_a_directory_in_use_is_refused(host: SimHost) -> None:
     used = LogDirectory(host.ports.disk, DATA)
     used.lock()
     with pytest.raises(BlockingIOError):
-        formatted(host, configured(), Plan(CLUSTER, STATIC, None))
+        formatted(host, configured(), FormatPlan(CLUSTER, STATIC, None))
     used.unlock()
-    formatted(host, configured(), Plan(CLUSTER, STATIC, None))
+    formatted(host, configured(), FormatPlan(CLUSTER, STATIC, None))
 
 
 def test_a_formatting_that_was_interrupted_is_done_again(host: SimHost) -> None:
     """meta.properties is the last file to be written; without it nothing starts on the rest."""
     config = configured()
     disk, ports = host.ports.disk, host.ports
-    formatted(host, config, Plan(CLUSTER, DYNAMIC, standalone(config, ports.random)))
+    formatted(host, config, FormatPlan(CLUSTER, DYNAMIC, standalone(config, ports.random)))
     disk.unlink(f"{DATA}/meta.properties")
     with pytest.raises(BadDirectory, match="barnabas format"):
         open_directories(config, disk, ports.clock, ports.random)
     voters = standalone(config, ports.random)
-    formatted(host, config, Plan(CLUSTER, DYNAMIC, voters))
+    formatted(host, config, FormatPlan(CLUSTER, DYNAMIC, voters))
     opened = open_directories(config, disk, ports.clock, ports.random)
     assert opened.metadata.meta is not None
     assert opened.metadata.meta.directory_id == voters.voters[0].voter_directory_id
@@ -178,7 +181,7 @@ def test_a_metadata_log_is_never_formatted_away(host: SimHost) -> None:
     disk.make_dirs(f"{DATA}/__cluster_metadata-0")
     disk.open(f"{DATA}/__cluster_metadata-0/00000000000000000000.log", create=True).close()
     with pytest.raises(BadDirectory, match=r"lost its meta\.properties"):
-        formatted(host, config, Plan(CLUSTER, STATIC, None))
+        formatted(host, config, FormatPlan(CLUSTER, STATIC, None))
     with pytest.raises(BadDirectory, match=r"no meta\.properties"):
         open_directories(config, disk, host.ports.clock, host.ports.random)
 
@@ -233,7 +236,7 @@ def on_formatted(levels: Mapping[str, int], voters: VotersRecord | None = None) 
     """A client of a host whose disk was formatted by hand, and that has not started yet."""
     world = SimWorld(1)
     node = NodeHost(world)
-    formatted(node.host, node.config(), Plan(CLUSTER, levels, voters))
+    formatted(node.host, node.config(), FormatPlan(CLUSTER, levels, voters))
     return Session(world, node)
 
 
@@ -293,7 +296,7 @@ def test_two_directories_at_an_old_level_and_their_placements_once_it_is_raised(
     world = SimWorld(1)
     node = NodeHost(world, {"log.dirs": "/a,/b"})
     levels = formatted_levels(release_level("3.6"), {}, dynamic=False)
-    formatted(node.host, node.config(), Plan(CLUSTER, levels, None))
+    formatted(node.host, node.config(), FormatPlan(CLUSTER, levels, None))
     session = Session(world, node)
 
     async def main() -> None:

@@ -16,7 +16,7 @@ from barnabas.host.files.disk import HostDisk
 from barnabas.server.storage.ownership import read_owned, write_owned
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker, Cluster
-from barnabas.wire.lineage import Kinship, Place, Position, copied
+from barnabas.wire.lineage import Kinship, NodeLocation, Position, copied
 from barnabas.wire.uuids import to_text
 from tests.backup.registries import registry_on
 from tests.backup.support import SMALL, barnabas, read
@@ -110,7 +110,7 @@ def test_a_compacted_position_is_doubted_after_a_rollback_but_not_a_move(rolled_
 
 
 def test_a_cluster_that_leaves_localhost_is_no_copy():
-    former = Place("/data", 7, "laptop", "CONTROLLER", "localhost", 9093, ["localhost:9093"])
+    former = NodeLocation("/data", 7, "laptop", "CONTROLLER", "localhost", 9093, ["localhost:9093"])
     now = former._replace(host="10.0.0.5", controllers=["10.0.0.5:9093"])
     assert not copied(former, now, remains=False, answers=False)
     assert copied(former, now._replace(inode=8), remains=False, answers=False)

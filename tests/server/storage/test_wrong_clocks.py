@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from barnabas.records.builder import build_batch
-from barnabas.server.log.checked_clock import TOLERANCE_MS, CheckedClock, Reading
+from barnabas.server.log.checked_clock import TOLERANCE_MS, CheckedClock, ClockReading
 from barnabas.wire.errors import ErrorCode
 from tests.server.calm import calm, records
 from tests.server.config.group_requests import commit, committed, find
@@ -192,7 +192,7 @@ def test_deletion_is_never_ahead_of_the_true_time_while_one_clock_is_wrong(seed)
                 ):
                     others = [at for at, other in enumerate(nodes) if other is not node]
                     for at in others:
-                        node.peer_read(at, Reading(*nodes[at].read()))
+                        node.peer_read(at, ClockReading(*nodes[at].read()))
                     node.peers_read(others)
                 true_ms = 10**12 + clocks[0].now
                 assert node.deletion_ms() <= true_ms + TOLERANCE_MS

@@ -7,7 +7,7 @@ import runpy
 import pytest
 
 from barnabas.streams.deployment.deployer import Deployer
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from tests.streams.deployment.shop import in_shop
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
@@ -111,7 +111,7 @@ async def test_each_edit_gets_its_verdict(shop, versions):
 
     async def check(edit, **settings):
         app = sim.instance(versions[edit], settings)
-        access = Access(sim.cluster, sim.admin, app.settings)
+        access = MetadataAccess(sim.cluster, sim.admin, app.settings)
         return await sim.client(Deployer(access, app.plan).check())
 
     for topic in ("users", "side"):

@@ -20,7 +20,7 @@ from barnabas.streams.topology import (
 from barnabas.streams.topology.batches import OutputBatch, RecordColumns
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.executor import TaskExecutor
-from barnabas.streams.topology.engine.inputs import Progress
+from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.state.backend import MemoryBackend
 from tests.streams.topology import scripts
 
@@ -264,7 +264,7 @@ def test_windows_stay_open_and_can_be_queried_until_the_watermark_passes_them():
     harness.add(topic, ("k", "v", 5_000 * year), ("k", "v", year), ("k", "v", year))
     harness.task.process(0)
     assert [count for _, count in harness.task.store("w").fetch("k")] == [2, 1]
-    harness.task.observe(topic, Progress(2 * year))
+    harness.task.observe(topic, UpstreamProgress(2 * year))
     harness.task.process(0)
     harness.add(topic, ("k", "v", year))
     harness.commit()

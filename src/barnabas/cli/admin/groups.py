@@ -32,9 +32,9 @@ from barnabas.client.admin.groups import SHARE, STREAMS, GroupDescription, Group
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.last_records import last_records
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.positions import Anchor
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 _COMMIT_OFFSETS = ("consumer", STREAMS, SHARE, "")
 """The protocol types of groups that have offsets; "" has never had a member."""

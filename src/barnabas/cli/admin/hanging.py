@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.storage import ActiveProducer
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 
 async def find_hanging(

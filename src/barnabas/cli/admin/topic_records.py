@@ -22,10 +22,10 @@ from barnabas.client.admin.progress import Failure as Cause
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.last_records import last_records
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.positions import Anchor, Start, clamp
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 ONLY_COMPACTED = (
     "records are only deleted from topics with cleanup.policy=delete. Send a record without a value "

@@ -31,10 +31,10 @@ from barnabas.client.admin.topic_pages import PartitionDescription, TopicDescrip
 from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import is_denial
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 Causes = dict[str, Cause]
 """What failed, by name; empty when everything went well."""

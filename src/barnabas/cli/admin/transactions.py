@@ -20,9 +20,9 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.storage import ActiveProducer
 from barnabas.client.admin.transactions import TransactionDescription
 from barnabas.client.cluster import Cluster
-from barnabas.client.fetching.core import TopicPartition
-from barnabas.server.coordinators.transactions.transaction import STATE_NAMES, State
+from barnabas.server.coordinators.transactions.transaction import STATE_NAMES, TxnState
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 _MINUTE_MS = 60_000
 
@@ -254,4 +254,4 @@ async def _terminate(admin: Admin, transactional_id: str) -> bool:
     also for an id that there is not: the request that fences would make it."""
     found = await admin.describe_transactions([transactional_id])
     await admin.force_terminate_transaction(transactional_id)
-    return found[transactional_id].state == STATE_NAMES[State.ONGOING]
+    return found[transactional_id].state == STATE_NAMES[TxnState.ONGOING]

@@ -9,11 +9,7 @@ from typing import NamedTuple
 import click
 from msgspec.structs import replace
 
-from barnabas.backup.manifest import (
-    BackupError,
-    Manifest,
-    TopicPartition,
-)
+from barnabas.backup.manifest import BackupError, Manifest
 from barnabas.backup.pauses import entries_of
 from barnabas.backup.repository import Repository
 from barnabas.backup.restored_log import Gap
@@ -47,6 +43,7 @@ from barnabas.host import new_event_loop, open_ports
 from barnabas.wire import uuids
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.lineage import Lineage
+from barnabas.wire.partitions import TopicPartition
 
 
 class _Running(NamedTuple):

@@ -8,13 +8,13 @@ from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.progress import ProgressBar
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.sender import Sender
 from barnabas.metrics.timers import Times, quantile_ns
 from barnabas.ports import Random
+from barnabas.wire.partitions import TopicPartition
 
 _POOL_BYTES: Final = 1 << 20
 _POLL_MS: Final = 500
@@ -84,7 +84,7 @@ class Production:
         self._config = config
         self._times = Times()
         self._longest = 0
-        self._sent: dict[Batch, list[int]] = {}
+        self._sent: dict[ProducerBatch, list[int]] = {}
         self._delivered = self._failed = 0
         self._error: Exception | None = None
 
@@ -132,12 +132,12 @@ class Production:
             else:
                 sent[batch] = [stamp]
 
-    def _settled(self, batch: Batch) -> None:
+    def _settled(self, batch: ProducerBatch) -> None:
         stamps = self._sent.pop(batch, None)
         if stamps is not None:
             self._note(batch, stamps)
 
-    def _note(self, batch: Batch, stamps: list[int]) -> None:
+    def _note(self, batch: ProducerBatch, stamps: list[int]) -> None:
         if batch.error is not None:
             self._failed += len(stamps)
             self._error = self._error or batch.error

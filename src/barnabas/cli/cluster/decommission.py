@@ -22,7 +22,7 @@ from barnabas.cli.cluster.moves import (
     set_throttles,
     throttle_option,
 )
-from barnabas.cli.cluster.rebalance_plan import Assignment, TopicPartition, plan
+from barnabas.cli.cluster.rebalance_plan import Assignment, plan
 from barnabas.cli.cluster.voters import NODE_ID, find_voter, need_dynamic
 from barnabas.cli.common.exits import Failure, sentence
 from barnabas.cli.common.options import bootstrap_option, examples
@@ -46,6 +46,7 @@ from barnabas.wire.messages.incremental_alter_configs_response import (
 )
 from barnabas.wire.messages.unregister_broker_request import UnregisterBrokerRequest
 from barnabas.wire.messages.unregister_broker_response import UnregisterBrokerResponse
+from barnabas.wire.partitions import TopicPartition
 
 CORDONED: Final = "cordoned.log.dirs"
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import click
 
-from barnabas.cli.cluster.rebalance_plan import Assignment, TopicPartition
+from barnabas.cli.cluster.rebalance_plan import Assignment
 from barnabas.cli.common.output import counted, note
 from barnabas.cli.common.progress import ProgressBar
 from barnabas.client.admin.api import Admin
@@ -15,6 +15,7 @@ from barnabas.client.admin.configs import AlterOp, ConfigChange, ConfigResource,
 from barnabas.client.admin.errors import AdminError
 from barnabas.ports import Clock
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 POLL_MS = 200
 STALLED_MS = 30_000

@@ -18,7 +18,7 @@ from barnabas.cli.cluster.moves import (
     set_throttles,
     throttle_option,
 )
-from barnabas.cli.cluster.rebalance_plan import Assignment, TopicPartition, plan
+from barnabas.cli.cluster.rebalance_plan import Assignment, plan
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.explain import DENIED
 from barnabas.cli.common.options import bootstrap_option, examples, output_option
@@ -32,6 +32,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.errors import is_denial
 from barnabas.ports import Clock
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 SHOWN_MOVES = 40
 ELECTIONS_AT_ONCE = 1_000
@@ -46,7 +47,7 @@ class Wanted(NamedTuple):
     by_bytes: bool
 
 
-class Plan(NamedTuple):
+class RebalancePlan(NamedTuple):
     """The partitions as they are, and the replicas that each is to have."""
 
     brokers: Sequence[int]
@@ -168,7 +169,7 @@ def rebalance(
     with_cluster(bootstrap, work)
 
 
-async def _plan(admin: Admin, wanted: Wanted) -> Plan:
+async def _plan(admin: Admin, wanted: Wanted) -> RebalancePlan:
     brokers = {each.id: each.rack for each in (await admin.describe_cluster()).brokers}
     names = wanted.topics or list(await admin.list_topics(list_internal=True))
     partitions = {
@@ -203,10 +204,10 @@ async def _plan(admin: Admin, wanted: Wanted) -> Plan:
     except ValueError as error:
         hint = "Start more brokers, or give a lower --replication-factor."
         raise Failure(str(error), hint=hint) from None
-    return Plan(list(brokers), partitions, targets, sizes)
+    return RebalancePlan(list(brokers), partitions, targets, sizes)
 
 
-def _show(found: Plan, output: str) -> None:
+def _show(found: RebalancePlan, output: str) -> None:
     changes = found.changes
     if output != "table":
         # The file that kafka-reassign-partitions takes.
@@ -240,7 +241,7 @@ def _show(found: Plan, output: str) -> None:
 
 
 async def _execute(
-    admin: Admin, clock: Clock, found: Plan, throttle: int | None, max_moves: int
+    admin: Admin, clock: Clock, found: RebalancePlan, throttle: int | None, max_moves: int
 ) -> None:
     changes = found.changes
     if throttle is not None and changes:

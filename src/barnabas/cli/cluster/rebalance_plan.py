@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TypeAlias
 
-TopicPartition: TypeAlias = tuple[str, int]
+from barnabas.wire.partitions import TopicPartition
+
 Assignment: TypeAlias = Mapping[TopicPartition, Sequence[int]]
 
 #: Partitions among which the best one for a change of leader is chosen.

@@ -27,7 +27,7 @@ DAMAGED: Final = "damaged"
 DIFFERENT: Final = "different"
 
 
-class Batch(NamedTuple):
+class ReplicaBatch(NamedTuple):
     """A stored batch. `visible`: a read_committed consumer of this replica gets its records."""
 
     first: int
@@ -69,7 +69,7 @@ class Difference(NamedTuple):
         return f"{offsets} {self.kind} on {brokers}{f' ({self.detail})' if self.detail else ''}"
 
 
-def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Iterator[Batch]:
+def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Iterator[ReplicaBatch]:
     """The whole batches of a fetch response with these aborted (producer id, first offset).
 
     Raises `CorruptRecord` where the framing is broken.
@@ -86,7 +86,7 @@ def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Itera
             return
         at += len(whole)
         if whole[MAGIC_OFFSET] < MAGIC:
-            yield Batch(offset, offset, -1, whole, True)
+            yield ReplicaBatch(offset, offset, -1, whole, True)
             continue
         header = read_header(whole)
         while waiting and waiting[-1][1] <= header.last_offset:
@@ -94,7 +94,7 @@ def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Itera
         if header.is_control:
             aborting.discard(header.producer_id)
         hidden = header.is_control or (header.is_transactional and header.producer_id in aborting)
-        yield Batch(offset, header.last_offset, header.max_timestamp, whole, not hidden)
+        yield ReplicaBatch(offset, header.last_offset, header.max_timestamp, whole, not hidden)
 
 
 class Differences:
@@ -115,7 +115,7 @@ class Differences:
         if new.brokers and len(self.found) < MAX_DIFFERENCES:
             self.found.append(new)
 
-    def sound(self, copies: Mapping[int, Batch]) -> dict[int, Batch]:
+    def sound(self, copies: Mapping[int, ReplicaBatch]) -> dict[int, ReplicaBatch]:
         """The copies whose checksum is right; the others are noted."""
         sound = {broker: batch for broker, batch in copies.items() if batch.sound}
         for broker in copies.keys() - sound.keys():
@@ -144,7 +144,7 @@ class ExactComparison:
         self._next = 0
         self._cut_off: dict[int, tuple[int, int]] = {}
 
-    def take(self, copies: Mapping[int, Batch], starts: Mapping[int, int]) -> None:
+    def take(self, copies: Mapping[int, ReplicaBatch], starts: Mapping[int, int]) -> None:
         """The next batch, from the replicas that have it. `starts` are all replicas' log starts."""
         differences = self._differences
         sound = differences.sound(copies)
@@ -202,7 +202,7 @@ class KeyComparison:
         self._watched = watched
         self._last: dict[int, dict[int, int]] = {}
 
-    def take(self, copies: Mapping[int, Batch], starts: Mapping[int, int]) -> None:
+    def take(self, copies: Mapping[int, ReplicaBatch], starts: Mapping[int, int]) -> None:
         """The next batch, from the replicas that have it. `starts` are all replicas' log starts."""
         sound = self._differences.sound(copies)
         distinct = set(sound.values())
@@ -249,7 +249,7 @@ class KeyComparison:
         return found
 
 
-def _visible_records(batch: Batch) -> list[Record]:
+def _visible_records(batch: ReplicaBatch) -> list[Record]:
     try:
         return batch.records() if batch.visible else []
     except CorruptRecord:  # its checksum is right, so it was produced like that

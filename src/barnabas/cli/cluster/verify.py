@@ -14,12 +14,12 @@ from barnabas.cli.cluster.replica_comparison import (
     DAMAGED,
     DIFFERENT,
     MISSING,
-    Batch,
     Difference,
     Differences,
     ExactComparison,
     KeyComparison,
     KeyShard,
+    ReplicaBatch,
     dissenters,
     split_batches,
 )
@@ -240,11 +240,11 @@ class _Check:
                 comparison.take(copies, self._starts)
         return comparison.disputed(self._starts)
 
-    async def _aligned(self, end: int) -> AsyncIterator[dict[int, Batch]]:
+    async def _aligned(self, end: int) -> AsyncIterator[dict[int, ReplicaBatch]]:
         """The copies of each batch below `end`, by broker. Keeps the log starts up to date."""
         await self._read_starts()
         readers = {broker: self._batches(broker, end) for broker in self._starts}
-        heads: dict[int, Batch] = {}
+        heads: dict[int, ReplicaBatch] = {}
         while True:
             for broker in [each for each in readers if each not in heads]:
                 if (batch := await anext(readers[broker], None)) is None:
@@ -261,7 +261,7 @@ class _Check:
         for broker in self._starts:
             self._starts[broker] = await self._offset(broker, EARLIEST)
 
-    async def _batches(self, broker: int, end: int) -> AsyncIterator[Batch]:
+    async def _batches(self, broker: int, end: int) -> AsyncIterator[ReplicaBatch]:
         clock, offset = self._cluster.ports.clock, self._starts[broker]
         deadline_ms = clock.monotonic_ms() + CATCH_UP_MS
         while offset < end:

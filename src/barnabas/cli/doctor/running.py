@@ -14,9 +14,9 @@ from barnabas.client.admin.cluster import QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource
 from barnabas.client.admin.storage import LogDirDescription
 from barnabas.client.admin.topic_pages import PartitionDescription
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.server.storage.disk_space import low_mark
 from barnabas.wire.addresses import format_address
+from barnabas.wire.partitions import TopicPartition
 
 _GIB = 1 << 30
 QUORUM_LAG = 1_000

@@ -27,12 +27,12 @@ from barnabas.client.admin.topic_pages import TopicDescription
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.errors import AuthenticationFailed, ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.node_status import NodeStatus, clock_reading, clock_request, node_status
 from barnabas.wire.addresses import format_address
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.lineage import LINEAGE_TOPIC
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
+from barnabas.wire.partitions import TopicPartition
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -23,8 +23,8 @@ from barnabas.server.log.directory import BadDirectory
 from barnabas.server.metadata.features import METADATA_VERSION, MV_SCRAM
 from barnabas.server.metadata.releases import formatted_levels, release_level, release_name
 from barnabas.server.storage.formatting import (
+    FormatPlan,
     Formatted,
-    Plan,
     format_node,
     parse_scram,
     parse_voters,
@@ -195,7 +195,7 @@ def format_directories(
         try:
             return format_node(
                 config,
-                Plan(cluster_id, levels, voters, credentials),
+                FormatPlan(cluster_id, levels, voters, credentials),
                 ports.disk,
                 ports.clock,
                 ports.random,

@@ -21,7 +21,7 @@ from barnabas.cli.records.formats import (
     template_writer,
 )
 from barnabas.cli.records.produce import Escaped
-from barnabas.cli.records.reading import SETTINGS, Job, print_partitions, print_share
+from barnabas.cli.records.reading import SETTINGS, ReadJob, print_partitions, print_share
 from barnabas.cli.records.share_reading import print_queue
 
 _NOT_WITH_SHARE_GROUP = "--share-group does not go with --from, --until, --partition, --read-committed or --group options."
@@ -160,7 +160,7 @@ def command(
     decoding = DecodingWriter(writer, schema_registry, settings, *formats) if any(formats) else None
     if "group.id" in settings and only:
         raise Failure("--group says which partitions are read; leave out --partition.", Exit.USAGE)
-    job = Job(
+    job = ReadJob(
         list(dict.fromkeys(topics)),
         option_position("--from", start or _default_start(settings, follow)),
         frozenset(only),

@@ -25,7 +25,7 @@ from barnabas.client.admin.readers import other_readers
 from barnabas.client.cluster import Cluster
 from barnabas.client.processing.dead_letter_search import dead_letter_topics
 from barnabas.client.processing.dead_letter_topic import DeadLetter, DeadLetterTopic
-from barnabas.client.processing.redrive import Outcome, Plan, redrive
+from barnabas.client.processing.redrive import Outcome, RedrivePlan, redrive
 
 T = TypeVar("T")
 _WIDE = 60
@@ -272,11 +272,11 @@ def redrive_(
     if edit and edit_with is not None:
         raise Failure("Use one of --edit and --edit-with.", Exit.USAGE)
     editor = by_hand if edit else None if edit_with is None else by_command(edit_with)
-    plan = Plan(
+    plan = RedrivePlan(
         [parse_filter(each) for each in filters], to, editor, rate, limit, everything, execute
     )
 
-    async def body(plan: Plan, cluster: Cluster) -> Outcome:
+    async def body(plan: RedrivePlan, cluster: Cluster) -> Outcome:
         dlq = await DeadLetterTopic(cluster, topic).open()
         try:
             with ProgressBars(cluster.ports.clock.monotonic_ms) as bars:

@@ -27,7 +27,7 @@ from barnabas.cli.records.inputs import (
     Reader,
     has_header,
 )
-from barnabas.cli.records.sending import Job
+from barnabas.cli.records.sending import SendJob
 from barnabas.records.compression import Codec
 from barnabas.records.record import Headers
 from barnabas.serialization.text import TextError, Transcoder
@@ -288,7 +288,7 @@ def command(
         return EncodingInput(source, keys, values) if keys or values else source
 
     with stdin.opened(file, twice=survey is not None) as fd:
-        job = Job(fd, topic, new_input, config, key, partition, ignore_partition, survey)
+        job = SendJob(fd, topic, new_input, config, key, partition, ignore_partition, survey)
         try:
             with_cluster(bootstrap, job.run, config=client)
         finally:
@@ -297,7 +297,7 @@ def command(
         raise job.tally.error
 
 
-def _summary(job: Job, report: bool) -> None:
+def _summary(job: SendJob, report: bool) -> None:
     tally, topic = job.tally, job.topic
     seconds = tally.took_ms / 1000
     if tally.delivered or tally.failed:

@@ -22,10 +22,10 @@ from barnabas.client.consumer.ranges import pinned
 from barnabas.client.consumer.records import Batch
 from barnabas.client.consumer.running import RebalanceListener
 from barnabas.client.consumer.subscription_state import CommitRefused
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.positions import Anchor, Start, TimeRange, clamp
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.records.record import Record
+from barnabas.wire.partitions import TopicPartition
 
 Offsets = dict[TopicPartition, int]
 SETTINGS: Mapping[str, object] = {
@@ -46,7 +46,7 @@ class Cut(NamedTuple):
     passed: int
 
 
-class Job:
+class ReadJob:
     """The options of a run, and its results."""
 
     def __init__(
@@ -157,7 +157,7 @@ class Job:
         return Cut(text, len(records), passed)
 
 
-def print_partitions(job: Job) -> None:
+def print_partitions(job: ReadJob) -> None:
     """Print up to the ends, the limit, or an interrupt (KeyboardInterrupt)."""
     begun = monotonic_ms()
     with Consumer(job.settings) as consumer:
@@ -176,10 +176,10 @@ def print_partitions(job: Job) -> None:
     job.took_ms = monotonic_ms() - begun
 
 
-def print_share(job: Job) -> None:
+def print_share(job: ReadJob) -> None:
     """The same, of what a group gives to this member; then commit, and leave the group."""
     begun = monotonic_ms()
-    place = Place(job)
+    place = GroupMembership(job)
     consumer = Consumer(job.settings, listener=place)
     try:
         place.consumer = consumer
@@ -200,7 +200,7 @@ class Printer:
     """Prints batches, and knows how far it is."""
 
     def __init__(
-        self, consumer: Consumer, job: Job, names: Sequence[TopicPartition], ends: Offsets
+        self, consumer: Consumer, job: ReadJob, names: Sequence[TopicPartition], ends: Offsets
     ) -> None:
         """`ends`: where to stop; nowhere when it is empty."""
         self._consumer = consumer
@@ -268,11 +268,11 @@ class Printer:
                 self._consumer.commit(printed)
 
 
-class Place(RebalanceListener):
+class GroupMembership(RebalanceListener):
     """A member's place in its group: whether it is settled, and where it begins what the group has
     not committed."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: ReadJob) -> None:
         self.consumer: Consumer | None = None
         self._job = job
         self._told = False

@@ -20,7 +20,7 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import ClientError
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.sender import Sender
 from barnabas.ports import Clock
 from barnabas.serialization.text import TextError
@@ -40,7 +40,7 @@ class Tally:
     took_ms: int = 0
     last_offsets: dict[int, int] = field(default_factory=dict)
 
-    def count(self, batch: Batch) -> None:
+    def count(self, batch: ProducerBatch) -> None:
         """Count a batch's result, or those of its parts if it was split."""
         for part, _, count in batch.pieces(0, batch.count):
             if part.error is not None:
@@ -56,7 +56,7 @@ class Tally:
 
 
 @dataclass
-class Job:
+class SendJob:
     """Sends the records in the file or pipe `fd`. `survey` is fed all of a file first."""
 
     fd: int

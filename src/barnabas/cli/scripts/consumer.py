@@ -53,7 +53,7 @@ def main(arguments: list[str]) -> int:
     where = target(flags, "command-config consumer.config", "consumer-property command-property")
     if sys.stdout is None:
         raise Failure("Standard output is closed.")
-    run(Reading(flags, where).run())
+    run(ConsumerRun(flags, where).run())
     return 0
 
 
@@ -108,7 +108,7 @@ def _subscription(flags: Flags) -> list[str] | re.Pattern[str]:
         raise Failure(f"{text} is an invalid regex.") from None
 
 
-class Reading:
+class ConsumerRun:
     """One run of the script, which counts its records."""
 
     def __init__(self, flags: Flags, where: Target) -> None:

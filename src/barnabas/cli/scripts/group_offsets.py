@@ -18,14 +18,14 @@ from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.host.clock import wall_ms
 from barnabas.properties import reset_duration_ms
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
-Partition = tuple[str, int]
 SCENARIOS: Final = (
     "to-earliest to-latest to-current to-offset shift-by to-datetime by-duration from-file"
 )
 
 
-async def with_leader(admin: Admin, partitions: Collection[Partition]) -> list[Partition]:
+async def with_leader(admin: Admin, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
     """Those that exist and have a leader. A request for the others would wait until its timeout."""
     try:
         topics = await admin.describe_topics({topic for topic, _ in partitions})
@@ -36,16 +36,16 @@ async def with_leader(admin: Admin, partitions: Collection[Partition]) -> list[P
 
 
 async def offsets_at(
-    admin: Admin, partitions: Iterable[Partition], at: int
-) -> dict[Partition, int]:
+    admin: Admin, partitions: Iterable[TopicPartition], at: int
+) -> dict[TopicPartition, int]:
     """The offset of each partition at a time or an `OffsetSpec`; -1 if it has no such record."""
     found = await admin.list_offsets(dict.fromkeys(partitions, at))
     return {partition: each.offset for partition, each in found.items()}
 
 
-async def _named(admin: Admin, flags: Flags) -> list[Partition]:
+async def _named(admin: Admin, flags: Flags) -> list[TopicPartition]:
     """The partitions of --topic, which is `NAME` or `NAME:0,1`."""
-    found: list[Partition] = []
+    found: list[TopicPartition] = []
     for text in flags.all("topic"):
         topic, colon, numbers = text.partition(":")
         if not colon:
@@ -93,7 +93,7 @@ async def _state(admin: Admin, group: str) -> str:
         raise
 
 
-async def _planned(admin: Admin, flags: Flags, group: str) -> dict[Partition, int]:
+async def _planned(admin: Admin, flags: Flags, group: str) -> dict[TopicPartition, int]:
     found = (await admin.list_consumer_group_offsets([group]))[group]
     committed = {partition: at.offset for partition, at in found.items() if at is not None}
     wanted = _from_file(flags, group) if "from-file" in flags else None
@@ -117,7 +117,9 @@ async def _planned(admin: Admin, flags: Flags, group: str) -> dict[Partition, in
     return {each: _within(each, at, starts[each], ends[each]) for each, at in wanted.items()}
 
 
-def _by_number(flags: Flags, partition: Partition, committed: Mapping[Partition, int]) -> int:
+def _by_number(
+    flags: Flags, partition: TopicPartition, committed: Mapping[TopicPartition, int]
+) -> int:
     shift = flags.number("shift-by")
     if shift is None:
         return flags.number("to-offset") or 0
@@ -129,7 +131,7 @@ def _by_number(flags: Flags, partition: Partition, committed: Mapping[Partition,
     return committed[partition] + shift
 
 
-def _within(partition: Partition, offset: int, start: int, end: int) -> int:
+def _within(partition: TopicPartition, offset: int, start: int, end: int) -> int:
     allowed = min(max(offset, start), end)
     if allowed != offset:
         beyond = "higher than latest" if offset > end else "lower than earliest"
@@ -154,7 +156,9 @@ def _time_ms(flags: Flags) -> int:
     return max(round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1000), 0)
 
 
-async def _at_time(admin: Admin, ms: int, ends: Mapping[Partition, int]) -> dict[Partition, int]:
+async def _at_time(
+    admin: Admin, ms: int, ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
     found = await offsets_at(admin, ends, ms)
     for topic, number in sorted(each for each, offset in found.items() if offset < 0):
         found[topic, number] = ends[topic, number]
@@ -165,7 +169,7 @@ async def _at_time(admin: Admin, ms: int, ends: Mapping[Partition, int]) -> dict
     return found
 
 
-def _from_file(flags: Flags, group: str) -> dict[Partition, int]:
+def _from_file(flags: Flags, group: str) -> dict[TopicPartition, int]:
     """A group's rows in a file of --export. They name no group if --group was given once."""
     path, alone = flags.get("from-file") or "", len(flags.all("group")) == 1
     found = {}

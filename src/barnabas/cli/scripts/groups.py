@@ -7,13 +7,14 @@ from typing import Final
 from barnabas.cli.scripts import group_offsets
 from barnabas.cli.scripts.connecting import target, with_admin
 from barnabas.cli.scripts.flags import CONNECTION, Finished, Flags
-from barnabas.cli.scripts.group_offsets import SCENARIOS, Partition
+from barnabas.cli.scripts.group_offsets import SCENARIOS
 from barnabas.cli.scripts.output import error_text, java_error, say, table, warn
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.groups import GroupDescription, GroupListing, GroupMember
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.admin.routes import by_topic
+from barnabas.wire.partitions import TopicPartition
 
 _ACTIONS: Final = "list describe delete reset-offsets delete-offsets"
 _FLAGS: Final = f"""{CONNECTION} {_ACTIONS} group=ID all-groups topic=NAME[:N,N] all-topics
@@ -140,7 +141,7 @@ def _quoted(names: list[str]) -> str:
 async def _offsets(admin: Admin, group: GroupDescription, verbose: bool) -> None:
     name = group.group_id
     committed = (await admin.list_consumer_group_offsets([name]))[name]
-    owners: list[tuple[Partition, GroupMember | None]] = []
+    owners: list[tuple[TopicPartition, GroupMember | None]] = []
     for member in sorted(group.members, key=lambda each: -len(each.partitions)):
         owners += [(part, member) for part in member.partitions]
     owned = {part for part, _ in owners}
@@ -187,7 +188,7 @@ async def _members(_admin: Admin, group: GroupDescription, verbose: bool) -> Non
     table(header, list(zip(*cells, strict=True)), widths)
 
 
-def _assignment(partitions: tuple[Partition, ...]) -> str | None:
+def _assignment(partitions: tuple[TopicPartition, ...]) -> str | None:
     topics = by_topic(partitions).items()
     return ";".join(f"{name}:{','.join(map(str, numbers))}" for name, numbers in topics) or None
 

@@ -295,10 +295,12 @@ async def _owned(
     """All topics that the manifest records, and the application's internal ones."""
     from barnabas.streams.config import streams_settings
     from barnabas.streams.deployment.ownership import ownership, readable_manifest
-    from barnabas.streams.topics import Access
+    from barnabas.streams.topics import MetadataAccess
 
     try:
-        access = Access(cluster, admin, streams_settings({"application.id": application_id}, {}))
+        access = MetadataAccess(
+            cluster, admin, streams_settings({"application.id": application_id}, {})
+        )
     except ValueError as error:
         raise Failure(sentence(error), Exit.USAGE) from None
     manifest = await readable_manifest(access, application_id)

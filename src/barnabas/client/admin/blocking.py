@@ -30,9 +30,9 @@ from barnabas.client.admin.transactions import (
     TransactionListing,
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.client.shared_docs import docs_from
+from barnabas.wire.partitions import TopicPartition
 
 
 @docs_from(api.Admin)

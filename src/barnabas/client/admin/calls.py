@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 from barnabas.client.admin.errors import AdminError
-from barnabas.client.admin.progress import CONTROL, Failure, K, Progress, V
+from barnabas.client.admin.progress import CONTROL, CallProgress, Failure, K, V
 from barnabas.client.admin.recent_topics import RecentTopics
 from barnabas.client.admin.routes import Route, all_brokers, any_node, brokers
 from barnabas.client.cluster import Cluster
@@ -74,7 +74,7 @@ class Calls:
         clock, config = self.cluster.ports.clock, self.cluster.config
         limit = config.api_timeout_ms if timeout_ms is None else timeout_ms
         deadline = clock.monotonic_ms() + limit
-        progress: Progress[K, V] = Progress(items, retried, self.recent)
+        progress: CallProgress[K, V] = CallProgress(items, retried, self.recent)
         late = RequestTimedOut(f"no answer within {limit / 1000:g} s")
         repeats = 0
         while progress.left:
@@ -132,7 +132,12 @@ class Calls:
         return await self.each(nodes, ask, route=brokers, retried=retried, timeout_ms=left)
 
     async def _round(
-        self, progress: Progress[K, V], ask: Ask[K, V], route: Route[K], again: bool, left_ms: int
+        self,
+        progress: CallProgress[K, V],
+        ask: Ask[K, V],
+        route: Route[K],
+        again: bool,
+        left_ms: int,
     ) -> None:
         items = progress.left
         try:

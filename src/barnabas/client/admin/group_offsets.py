@@ -11,7 +11,6 @@ from barnabas.client.admin.groups import Groups
 from barnabas.client.admin.progress import COORDINATOR, UNKNOWN_TOPIC, Failure
 from barnabas.client.admin.routes import GROUP, by_topic, coordinator, coordinators
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_groups_request import DeleteGroupsRequest
 from barnabas.wire.messages.delete_groups_response import DeleteGroupsResponse
@@ -38,6 +37,7 @@ from barnabas.wire.messages.offset_fetch_response import (
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
 )
+from barnabas.wire.partitions import TopicPartition
 
 Committed = dict[TopicPartition, OffsetAndMetadata | None]
 _BY_NAME = 9

@@ -10,7 +10,6 @@ from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.progress import COORDINATOR, Failure
 from barnabas.client.admin.routes import GROUP, coordinators
 from barnabas.client.errors import error_code
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.security.operations import Operation
 from barnabas.wire.codec import decode
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
@@ -31,6 +30,7 @@ from barnabas.wire.messages.describe_groups_response import (
 )
 from barnabas.wire.messages.list_groups_request import ListGroupsRequest
 from barnabas.wire.messages.list_groups_response import ListGroupsResponse
+from barnabas.wire.partitions import TopicPartition
 
 CONSUMER = "consumer"
 CLASSIC = "classic"

@@ -10,9 +10,9 @@ from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.progress import LEADER, Failure
 from barnabas.client.admin.routes import leaders
 from barnabas.client.fetching import offsets as listing
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt, offsets_of, offsets_request
 from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
+from barnabas.wire.partitions import TopicPartition
 
 
 class OffsetSpec(IntEnum):

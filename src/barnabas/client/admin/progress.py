@@ -44,7 +44,7 @@ LEADER: Final = frozenset(
 UNKNOWN_TOPIC: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 
 
-class Progress(Generic[K, V]):
+class CallProgress(Generic[K, V]):
     """Pending items are in `left`, in their original order.
 
     `retried` holds the error codes to retry. Connection errors and timeouts are always retried, as

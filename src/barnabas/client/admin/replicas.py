@@ -11,7 +11,6 @@ from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.progress import Failure
 from barnabas.client.admin.routes import by_topic, controller
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.messages import alter_partition_reassignments_request as altering
 from barnabas.wire.messages import list_partition_reassignments_request as listing
 from barnabas.wire.messages.alter_partition_reassignments_response import (
@@ -22,6 +21,7 @@ from barnabas.wire.messages.elect_leaders_response import ElectLeadersResponse
 from barnabas.wire.messages.list_partition_reassignments_response import (
     ListPartitionReassignmentsResponse,
 )
+from barnabas.wire.partitions import TopicPartition
 
 
 class ElectionType(IntEnum):

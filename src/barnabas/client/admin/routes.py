@@ -9,10 +9,10 @@ from typing import Any, Generic, TypeVar
 from barnabas.client.admin.progress import Failure, K
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, error_code
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
+from barnabas.wire.partitions import TopicPartition
 
 GROUP = 0
 TRANSACTION = 1

@@ -7,11 +7,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from barnabas.client import librdkafka_names, unsupported_configs
 from barnabas.client.admin.calls import AdminConfig
-from barnabas.client.cluster import Address
 from barnabas.client.config import ClientConfig
 from barnabas.client.producer.settings import CLIENT, PRODUCER, named
 from barnabas.security.settings import CLIENT_NAMES
-from barnabas.wire.addresses import DEFAULT, parse_addresses
+from barnabas.wire.addresses import DEFAULT, Address, parse_addresses
 
 Value = TypeVar("Value")
 _BOOTSTRAP: Final = "bootstrap.servers"

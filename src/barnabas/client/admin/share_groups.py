@@ -11,7 +11,6 @@ from barnabas.client.admin.group_offsets import GroupOffsets
 from barnabas.client.admin.groups import SHARE, GroupDescription, GroupMember
 from barnabas.client.admin.progress import COORDINATOR, LEADER, UNKNOWN_TOPIC, Failure
 from barnabas.client.admin.routes import GROUP, by_topic, coordinator, coordinators
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.messages.alter_share_group_offsets_request import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -38,6 +37,7 @@ from barnabas.wire.messages.share_group_describe_response import (
     DescribedGroup,
     ShareGroupDescribeResponse,
 )
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.share_tags import GivenUp, find_given_up
 
 

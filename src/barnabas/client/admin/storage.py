@@ -12,7 +12,6 @@ from barnabas.client.admin.progress import LEADER, Failure
 from barnabas.client.admin.routes import Routed, broker, brokers, by_topic, leaders
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import error_code
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages import alter_replica_log_dirs_request as moving
 from barnabas.wire.messages import delete_records_request as deletion
@@ -31,6 +30,7 @@ from barnabas.wire.messages.describe_producers_response import (
     DescribeProducersResponse,
     ProducerState,
 )
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.private_tags import REMOTE_SIZE, find_tag
 
 HIGH_WATERMARK: Final = -1

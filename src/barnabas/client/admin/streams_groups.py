@@ -18,7 +18,6 @@ from barnabas.client.admin.groups import (
 from barnabas.client.admin.progress import COORDINATOR, Failure
 from barnabas.client.admin.routes import GROUP, coordinators
 from barnabas.client.admin.share_groups import ShareGroups
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.streams_group_describe_request import StreamsGroupDescribeRequest
 from barnabas.wire.messages.streams_group_describe_response import (
@@ -26,6 +25,7 @@ from barnabas.wire.messages.streams_group_describe_response import (
     StreamsGroupDescribeResponse,
     TaskIds,
 )
+from barnabas.wire.partitions import TopicPartition
 
 _OTHER_TYPE = (
     ErrorCode.GROUP_ID_NOT_FOUND,

@@ -9,7 +9,6 @@ from barnabas.client.admin.base import Area, check, failure, strings
 from barnabas.client.admin.calls import Attempt
 from barnabas.client.admin.progress import COORDINATOR, LEADER, Failure
 from barnabas.client.admin.routes import TRANSACTION, coordinators, leaders
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_transactions_request import DescribeTransactionsRequest
 from barnabas.wire.messages.describe_transactions_response import DescribeTransactionsResponse
@@ -23,6 +22,7 @@ from barnabas.wire.messages.write_txn_markers_request import (
     WriteTxnMarkersRequest,
 )
 from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersResponse
+from barnabas.wire.partitions import TopicPartition
 
 #: Nothing is ever written with the producer that fences.
 _FENCE_TIMEOUT_MS = 1

@@ -25,17 +25,17 @@ from barnabas.client.consumer.running import (
 )
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.client.offsets import GroupMetadata, Offsets
 from barnabas.client.open_consumers import weakly
 from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.key_scheduler import Order
-from barnabas.client.processing.plan import Plan, ProcessSetup
+from barnabas.client.processing.plan import ProcessingPlan, ProcessSetup
 from barnabas.client.processing.processor import Processor
 from barnabas.client.processing.stopping import run_on_loop
 from barnabas.host.clock import HostClock
 from barnabas.ports import Clock
+from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
 
@@ -404,7 +404,7 @@ class Consumer(ConsumerBase[K, V]):
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         setup = ProcessSetup(initializer, max_jobs_per_process)
-        plan = Plan(
+        plan = ProcessingPlan(
             handler,
             concurrency,
             order,

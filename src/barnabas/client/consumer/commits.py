@@ -15,10 +15,10 @@ from barnabas.client.consumer.subscription_state import (
     SubscriptionState,
 )
 from barnabas.client.errors import ClientError, broker_error
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.events import CommitAnswered
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 _OUTSIDE = ("", -1)

@@ -13,7 +13,6 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.errors import ClientError, ConnectionLost, broker_error, error_code, only
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import by_topic
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -34,6 +33,7 @@ from barnabas.wire.messages.offset_fetch_request import (
     OffsetFetchRequestTopics,
 )
 from barnabas.wire.messages.offset_fetch_response import OffsetFetchResponse
+from barnabas.wire.partitions import TopicPartition
 
 Response = TypeVar("Response", bound=Message)
 _GROUP = 0

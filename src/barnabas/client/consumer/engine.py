@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, TypeAlias
 
 from barnabas.client.background_tasks import cancel_all
-from barnabas.client.cluster import Address, Cluster
+from barnabas.client.cluster import Cluster
 from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.commits import OffsetCommitter
 from barnabas.client.consumer.config import ConsumerConfig
@@ -27,7 +27,7 @@ from barnabas.client.consumer.subscription_state import (
     SubscriptionState,
 )
 from barnabas.client.errors import ClientError, NotAssigned, broker_error
-from barnabas.client.fetching.core import FetchedBatch, TopicPartition
+from barnabas.client.fetching.core import FetchedBatch
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.client.membership.classic import ClassicMember
@@ -36,7 +36,9 @@ from barnabas.client.membership.events import Partitions, Rejoin, Subscribed
 from barnabas.client.offsets import GroupMetadata
 from barnabas.client.timeout import within
 from barnabas.ports import Ports, Timer
+from barnabas.wire.addresses import Address
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
 RETRY_MS = 100

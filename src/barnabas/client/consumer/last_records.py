@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from barnabas.client.consumer.blocking import Consumer
-from barnabas.client.fetching.core import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 Offsets = dict[TopicPartition, int]
 POLL_MS = 50

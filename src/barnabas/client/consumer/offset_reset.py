@@ -10,11 +10,12 @@ from typing import Final
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import Lost, TopicPartition
+from barnabas.client.fetching.core import Lost
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.timeout import within
 from barnabas.properties import reset_duration_ms
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 _log = logging.getLogger(__name__)
 _LOOKUP_MS: Final = 2_000

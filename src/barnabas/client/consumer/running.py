@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple, Protocol, cast, runtime_checkable
 
-from barnabas.client.cluster import Address
 from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.decoding import Decoder
@@ -18,7 +17,6 @@ from barnabas.client.consumer.record_reader import RecordReader
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata, SubscriptionState
 from barnabas.client.counters import ConsumerCounters
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, OffsetAt, list_offsets
 from barnabas.client.joining import Joining
 from barnabas.client.offsets import (
@@ -30,6 +28,8 @@ from barnabas.client.offsets import (
 )
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import LoopThread, RLock, held_by_caller, process_id
+from barnabas.wire.addresses import Address
+from barnabas.wire.partitions import TopicPartition
 
 Position = int | OffsetAt | datetime
 """An offset, a result of `offsets_for_times`, or the first record at or after a time."""

@@ -15,8 +15,9 @@ from typing import TypeAlias, TypeVar
 from barnabas.client.consumer.position_cursor import PositionCursor
 from barnabas.client.counters import ConsumerCounters
 from barnabas.client.errors import CommitRefused as CommitRefused
-from barnabas.client.fetching.core import NO_EPOCH, Lost, TopicPartition
+from barnabas.client.fetching.core import NO_EPOCH, Lost
 from barnabas.client.offsets import OffsetAndMetadata as OffsetAndMetadata
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import ZERO
 
 T = TypeVar("T")

@@ -19,6 +19,7 @@ from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record, read_payload, read_records
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_response import AbortedTransaction, PartitionData
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 from barnabas.wire.uuids import ZERO
 
@@ -26,7 +27,6 @@ MAX_MARKER_BYTES: Final = 65_536
 PAUSE_MS: Final = 100
 """How long a partition that can't be read is left alone."""
 NO_EPOCH: Final = -1
-TopicPartition = tuple[str, int]
 T = TypeVar("T")
 
 

@@ -12,7 +12,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import FetchConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import BrokeProtocol, ClientError, error_code
-from barnabas.client.fetching.core import NO_EPOCH, FetchCore, FetchedRecords, TopicPartition
+from barnabas.client.fetching.core import NO_EPOCH, FetchCore, FetchedRecords
 from barnabas.client.fetching.session import FetchSession
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -24,6 +24,7 @@ from barnabas.wire.messages.fetch_request import (
     ForgottenTopic,
 )
 from barnabas.wire.messages.fetch_response import FetchResponse, PartitionData
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.spares import Spares
 from barnabas.wire.uuids import ZERO
 

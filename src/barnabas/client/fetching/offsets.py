@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, broker_error
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.list_offsets_request import (
     ListOffsetsPartition,
@@ -15,6 +14,7 @@ from barnabas.wire.messages.list_offsets_request import (
     ListOffsetsTopic,
 )
 from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
+from barnabas.wire.partitions import TopicPartition
 
 LATEST = -1
 """The end of what a consumer may read."""

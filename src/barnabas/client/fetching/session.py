@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 NO_SESSION = 0
 FIRST_EPOCH = 0

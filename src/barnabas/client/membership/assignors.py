@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import MemberAssignment, Subscription
 from barnabas.client.membership.sticky import CooperativeSticky, Sticky
+from barnabas.wire.partitions import TopicPartition
 
 Assignment = dict[str, list[TopicPartition]]
 

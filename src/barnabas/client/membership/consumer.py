@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from barnabas.client.errors import broker_error, error_code
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.classic import NO_PARTITIONS, Phase
 from barnabas.client.membership.events import (
     Answered,
@@ -46,6 +45,7 @@ from barnabas.wire.messages.consumer_group_heartbeat_response import (
     Assignment,
     ConsumerGroupHeartbeatResponse,
 )
+from barnabas.wire.partitions import TopicPartition
 
 JOIN = 0
 LEAVE = -1

@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.assignors import Assignor
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
+from barnabas.wire.partitions import TopicPartition
 
 Partitions: TypeAlias = frozenset[TopicPartition]
 

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from struct import Struct
 from struct import error as StructError
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.wire.codec import decode, encode
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.messages import consumer_protocol_assignment as assignments
 from barnabas.wire.messages import consumer_protocol_subscription as subscriptions
+from barnabas.wire.partitions import TopicPartition
 
 CONSUMER = "consumer"
 """The protocol type."""

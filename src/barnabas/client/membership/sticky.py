@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.membership.protocol import (
     Subscription,
     decode_cooperative,
@@ -16,6 +15,7 @@ from barnabas.client.membership.protocol import (
     encode_cooperative,
     encode_sticky,
 )
+from barnabas.wire.partitions import TopicPartition
 
 Loads = dict[str, list[TopicPartition]]
 Claims = Mapping[str, tuple[tuple[TopicPartition, ...], int]]

@@ -15,13 +15,13 @@ from barnabas.client.config import FetchConfig
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.errors import broker_error
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges, decode, encode
 from barnabas.client.processing.dead_letters import Reason, read_reason
 from barnabas.records.record import Record
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.share_tags import REDRIVE_GROUP_PREFIX
 
 NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)|(dlq|dead[._-]?letters?)([._-].*)?")

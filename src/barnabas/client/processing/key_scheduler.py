@@ -14,7 +14,6 @@ from heapq import heappop, heappush
 from typing import Literal, NamedTuple, TypeAlias
 
 from barnabas.client.consumer.records import Event
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.processing.completed_ranges import (
     BITS_SPAN,
     NOTHING,
@@ -22,6 +21,7 @@ from barnabas.client.processing.completed_ranges import (
     CompletedRanges,
     encode,
 )
+from barnabas.wire.partitions import TopicPartition
 
 Order: TypeAlias = Literal["key", "partition", "none"]
 Lane: TypeAlias = tuple[TopicPartition, bytes | None] | None

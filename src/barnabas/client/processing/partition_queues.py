@@ -13,7 +13,7 @@ from barnabas.client.consumer.engine import Delivery, Engine
 from barnabas.client.consumer.records import Batch, Event, nothing
 from barnabas.client.consumer.subscription_state import AssignedPartition
 from barnabas.client.consumer.unpacking import decoded
-from barnabas.client.fetching.core import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 
 class TakenRecords(NamedTuple):

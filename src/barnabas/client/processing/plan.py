@@ -36,7 +36,7 @@ class ProcessSetup:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ProcessingPlan:
     """The arguments of `Consumer.process`, checked."""
 
     handler: Callable[[Event[Any, Any]], Any]

@@ -20,7 +20,6 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
 )
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.processing.completed_ranges import NOTHING, decode
 from barnabas.client.processing.dlq_writer import DlqWriter
 from barnabas.client.processing.failures import Reject, RetryLater, Stop, as_failure, judge
@@ -32,13 +31,14 @@ from barnabas.client.processing.key_scheduler import (
     WorkItem,
 )
 from barnabas.client.processing.partition_queues import PartitionQueues, TakenRecords
-from barnabas.client.processing.plan import Plan
+from barnabas.client.processing.plan import ProcessingPlan
 from barnabas.client.processing.runners import runner_for
 from barnabas.client.processing.stopping import Stoppable
 from barnabas.client.processing.tracing import traced
 from barnabas.host import open_ports
 from barnabas.ports import Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 _log = logging.getLogger("barnabas.client.consumer")
 AHEAD_BYTES = 4 * 1024 * 1024
@@ -50,7 +50,9 @@ PAUSE_MS = 100
 class Processor(Stoppable[None]):
     """One call of `process`. Methods are for its loop; `wake` and `stop` for any thread."""
 
-    def __init__(self, running: ConsumerRuntime, setup: ConsumerSettings, plan: Plan) -> None:
+    def __init__(
+        self, running: ConsumerRuntime, setup: ConsumerSettings, plan: ProcessingPlan
+    ) -> None:
         """Call it on the loop. Raises `ValueError`."""
         self._running = running
         self._engine = running.engine

@@ -20,7 +20,7 @@ _MAX_RECORD_BYTES = 100 * 1024 * 1024
 Editor = Callable[[bytes | None], bytes | None]
 
 
-class Plan(NamedTuple):
+class RedrivePlan(NamedTuple):
     """Which letters to send, and how."""
 
     filters: Sequence[Filter]
@@ -75,7 +75,7 @@ class Outcome:
 async def redrive(
     cluster: Cluster,
     dlq: DeadLetterTopic,
-    plan: Plan,
+    plan: RedrivePlan,
     progress: Callable[[int, int], None] | None = None,
 ) -> Outcome:
     """Send the letters that pass the filters, or only list them.
@@ -115,7 +115,7 @@ async def redrive(
 
 
 async def _send(
-    sender: Sender, dlq: DeadLetterTopic, moves: Sequence[Move], plan: Plan, outcome: Outcome
+    sender: Sender, dlq: DeadLetterTopic, moves: Sequence[Move], plan: RedrivePlan, outcome: Outcome
 ) -> None:
     """Send these, in order, and remember all that were acknowledged, even if others fail."""
     under_way = []

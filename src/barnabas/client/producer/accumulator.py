@@ -11,16 +11,16 @@ from typing import Final
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.errors import RecordTooLarge
-from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.client.producer.partitioner import BY_MURMUR2, Partitioner
 from barnabas.client.producer.rows import Chunk
 from barnabas.records.batch import HEADER_SIZE
 from barnabas.records.kernels import COMPILED
 from barnabas.records.kernels.sending import OpenBatches, Receipt, record_size
 from barnabas.records.record import Headers
+from barnabas.wire.partitions import TopicPartition
 
-Name = tuple[str, int]
-Piece = tuple[Batch, int, int]
+Piece = tuple[ProducerBatch, int, int]
 """Records of one call in one batch: the batch, the index of the first, and how many."""
 SMALL_BATCH_BYTES: Final = 16_384
 """`too_large` goes no lower than Java's default: other topics should not suffer more."""
@@ -32,7 +32,7 @@ class _Place:
     """Where a record went whose caller gave no `Receipt`."""
 
     index: int
-    batch: Batch
+    batch: ProducerBatch
 
 
 class Accumulator:
@@ -47,7 +47,7 @@ class Accumulator:
         self,
         config: ProducerConfig,
         below: Callable[[int], int],
-        begun: Callable[[Batch], None],
+        begun: Callable[[ProducerBatch], None],
         waiting: Callable[[str, Sequence[int]], Sequence[int]],
     ) -> None:
         self._config = config
@@ -61,10 +61,10 @@ class Accumulator:
         self._waiting = waiting
         self._partitioners: dict[str, Partitioner] = {}
         self._available: dict[str, Sequence[int]] = {}
-        self._open: dict[Name, Batch] = {}
+        self._open: dict[TopicPartition, ProducerBatch] = {}
         self.needs_drain = False
         self.next_look_ms = NEVER
-        self.closed: list[Batch] = []
+        self.closed: list[ProducerBatch] = []
         """Closed batches, for background compression."""
 
     # -- topics --
@@ -134,7 +134,7 @@ class Accumulator:
         now: int,
         own_time: bool = False,
         receipt: Receipt | None = None,
-    ) -> Batch:
+    ) -> ProducerBatch:
         """Append a record and return its batch. The topic must be known.
 
         Raises `RecordTooLarge`, and `ValueError` for an unknown partition.
@@ -142,7 +142,7 @@ class Accumulator:
         place: Receipt = _Place() if receipt is None else receipt
         while not self.open.add(place, topic, partition, key, value, timestamp, headers, own_time):
             self._roll_batch(topic, partition, key, record_size(key, value, headers), now)
-        batch: Batch = place.batch
+        batch: ProducerBatch = place.batch
         return batch
 
     def _roll_batch(
@@ -175,8 +175,8 @@ class Accumulator:
         if not 0 <= partition < count:
             raise ValueError(f"{topic} has partitions 0 to {count - 1}, not {partition}")
 
-    def _begin(self, name: Name, now: int) -> Batch:
-        batch = Batch(name[0], name[1], now, now + self._config.delivery_timeout_ms)
+    def _begin(self, name: TopicPartition, now: int) -> ProducerBatch:
+        batch = ProducerBatch(name[0], name[1], now, now + self._config.delivery_timeout_ms)
         self._open[name] = batch
         self.open.open(name[0], name[1], batch, batch.content)
         if now + self._config.linger_ms < self.next_look_ms:
@@ -199,13 +199,13 @@ class Accumulator:
 
     # -- batches --
 
-    def close(self, batch: Batch) -> None:
+    def close(self, batch: ProducerBatch) -> None:
         """Close a full batch."""
         self.shut(batch)
         self.needs_drain = True
         self._partitioners[batch.topic].batch_full(batch.partition)
 
-    def shut(self, batch: Batch) -> None:
+    def shut(self, batch: ProducerBatch) -> None:
         """Close a batch, full or not."""
         batch.state = BatchState.READY
         del self._open[batch.topic, batch.partition]
@@ -218,10 +218,10 @@ class Accumulator:
         for batch in list(self._open.values()):
             self.shut(batch)
 
-    def too_large(self, batch: Batch) -> None:
+    def too_large(self, batch: ProducerBatch) -> None:
         """A broker refused a batch for its size: make the next ones smaller."""
         self.open.batch_size = min(self.open.batch_size, max(batch.size // 2, SMALL_BATCH_BYTES))
 
-    def released(self, batch: Batch) -> None:
+    def released(self, batch: ProducerBatch) -> None:
         """Free the memory of a finished batch."""
         self.buffered_bytes -= batch.size - HEADER_SIZE

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.accumulator import Accumulator
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.records.kernels.sending import OWN_TIME, record_size
 from barnabas.records.record import Headers
@@ -44,9 +44,9 @@ class AwaitingMetadata:
         self._failed = failed
         self._refuse = refuse
         self._counters = counters
-        self._places: dict[str, tuple[Batch, list[PendingRecord]]] = {}
+        self._places: dict[str, tuple[ProducerBatch, list[PendingRecord]]] = {}
 
-    def places(self) -> list[Batch]:
+    def places(self) -> list[ProducerBatch]:
         """What stands for each topic's records."""
         return [place for place, _ in self._places.values()]
 
@@ -55,7 +55,7 @@ class AwaitingMetadata:
         found = self._places.get(topic)
         first = found is None
         if found is None:
-            found = self._places[topic] = (Batch(topic, -1, 0, 0), [])
+            found = self._places[topic] = (ProducerBatch(topic, -1, 0, 0), [])
         self._records.buffered_bytes += _size(record)
         record.delivery.batch = found[0]
         found[1].append(record)
@@ -85,7 +85,7 @@ class AwaitingMetadata:
             self._failed(error)
             raise
 
-    def fail(self, topic: str, error: Exception) -> Batch | None:
+    def fail(self, topic: str, error: Exception) -> ProducerBatch | None:
         """Fail the records of a topic whose lookup failed, and return their placeholder batch."""
         place, parked = self._places.pop(topic, (None, []))
         self._records.buffered_bytes -= sum(map(_size, parked))

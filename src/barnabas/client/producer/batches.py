@@ -39,7 +39,7 @@ class Identity(NamedTuple):
 NO_IDENTITY: Final = Identity(-1, -1)
 
 
-class Batch:
+class ProducerBatch:
     """Records for one partition that travel together.
 
     Once it carries a sequence its bytes never change: a node that already has them recognises the
@@ -97,11 +97,11 @@ class Batch:
         """Why the last attempt failed."""
         self.result_checked = False
         """The application has checked the result of one of its records."""
-        self.listeners: list[Callable[[Batch], None]] = []
-        self.parts: Sequence[Batch] = ()
+        self.listeners: list[Callable[[ProducerBatch], None]] = []
+        self.parts: Sequence[ProducerBatch] = ()
         """What it was cut into (KIP-126), in order."""
         self.open_parts = 0
-        self.whole: Batch | None = None
+        self.whole: ProducerBatch | None = None
         """What it was cut from."""
 
     @property
@@ -181,21 +181,21 @@ class Batch:
 
     # -- a batch that was cut --
 
-    def cut(self, parts: Sequence[Batch]) -> None:
+    def cut(self, parts: Sequence[ProducerBatch]) -> None:
         """Replace it with these parts. It is done when they all are."""
         self.state = BatchState.CUT
         self.parts, self.open_parts = parts, len(parts)
         self.data = None
 
     @property
-    def root(self) -> Batch:
+    def root(self) -> ProducerBatch:
         """The original batch that this one was split from, or itself."""
         found = self
         while found.whole is not None:
             found = found.whole
         return found
 
-    def pieces(self, first: int, count: int) -> Iterator[tuple[Batch, int, int]]:
+    def pieces(self, first: int, count: int) -> Iterator[tuple[ProducerBatch, int, int]]:
         """Where `count` records from `first` on travel: batch, index of the first, and how many."""
         if not self.parts:
             yield self, first, count

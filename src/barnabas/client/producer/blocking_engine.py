@@ -18,7 +18,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import BufferFull, ClientError
 from barnabas.client.producer.accumulator import Piece
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.callbacks import Callbacks
 from barnabas.client.producer.deliveries import (
     NO_BATCH,
@@ -141,7 +141,7 @@ class BlockingDeliveries(Deliveries):
         self._called = Latch()
         return self._engine.scheduled(call, self._called)
 
-    def _listen(self, batch: Batch, listener: Callable[[object], None]) -> None:
+    def _listen(self, batch: ProducerBatch, listener: Callable[[object], None]) -> None:
         self._engine.put(_Watch(Delivery(batch, 0), listener, False))
 
 

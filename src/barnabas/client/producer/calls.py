@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError, error_code
 from barnabas.client.metadata import MetadataCache
-from barnabas.client.producer.batches import Batch, Identity
+from barnabas.client.producer.batches import Identity, ProducerBatch
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.init_producer_id_request import InitProducerIdRequest
 from barnabas.wire.messages.init_producer_id_response import InitProducerIdResponse
@@ -21,7 +21,7 @@ from barnabas.wire.uuids import ZERO
 
 
 def produce_request(
-    batches: Sequence[Batch],
+    batches: Sequence[ProducerBatch],
     metadata: MetadataCache,
     acks: int,
     timeout_ms: int,
@@ -46,8 +46,8 @@ def produce_request(
 
 
 def outcomes(
-    batches: Sequence[Batch], response: ProduceResponse, metadata: MetadataCache
-) -> Iterator[tuple[Batch, PartitionProduceResponse | None]]:
+    batches: Sequence[ProducerBatch], response: ProduceResponse, metadata: MetadataCache
+) -> Iterator[tuple[ProducerBatch, PartitionProduceResponse | None]]:
     """Each batch's result in the response; None if it is missing."""
     answers = {
         (topic.name or metadata.names.get(topic.topic_id, ""), entry.index): entry

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from barnabas.client.config import ProducerConfig
-from barnabas.client.producer.batches import Batch, BatchState
+from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.ports import Clock, Executor
 
 PACKED_BYTES: Final = 32 * 1024
@@ -26,7 +26,7 @@ class BackgroundCompression:
         self._ended = ended
         self._notifying = False
 
-    def begin(self, closed: list[Batch]) -> None:
+    def begin(self, closed: list[ProducerBatch]) -> None:
         """Start compressing these closed batches. If no thread is available they stay as they
         are."""
         codec, level = self._config.compression, self._config.compression_level
@@ -42,7 +42,9 @@ class BackgroundCompression:
                 except RuntimeError:
                     batch.pack_ended(None)
 
-    def _done(self, batch: Batch, packed: bytes | None, _error: BaseException | None) -> None:
+    def _done(
+        self, batch: ProducerBatch, packed: bytes | None, _error: BaseException | None
+    ) -> None:
         batch.pack_ended(packed)
         if not self._notifying:
             self._notifying = True

@@ -24,7 +24,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import DeliveryFailed
 from barnabas.client.producer.accumulator import Accumulator
-from barnabas.client.producer.batches import NO_IDENTITY, Batch, BatchState, Identity
+from barnabas.client.producer.batches import NO_IDENTITY, BatchState, Identity, ProducerBatch
 from barnabas.client.producer.splitting import split
 from barnabas.client.producer.transaction_core import TransactionCore
 from barnabas.records.batch import HEADER_SIZE
@@ -79,8 +79,8 @@ class _Queue:
     )
 
     def __init__(self, *, start_over: bool) -> None:
-        self.fresh: deque[Batch] = deque()
-        self.sent: deque[Batch] = deque()
+        self.fresh: deque[ProducerBatch] = deque()
+        self.sent: deque[ProducerBatch] = deque()
         self.in_flight = 0
         self.generation = 0
         self.identity = NO_IDENTITY
@@ -108,7 +108,7 @@ class ProducerCore:
         self,
         config: ProducerConfig,
         below: Callable[[int], int],
-        settled: Callable[[Batch], None] | None = None,
+        settled: Callable[[ProducerBatch], None] | None = None,
         transaction: TransactionCore | None = None,
         counters: ProducerCounters | None = None,
     ) -> None:
@@ -127,7 +127,7 @@ class ProducerCore:
         self.wants_identity = False
         self.stale_topics: set[str] = set()
 
-    def _begun(self, batch: Batch) -> None:
+    def _begun(self, batch: ProducerBatch) -> None:
         name = (batch.topic, batch.partition)
         queue = self._queues.get(name)
         if queue is None:
@@ -156,15 +156,15 @@ class ProducerCore:
                 if head.state is BatchState.OPEN and self._has_lingered(head, now):
                     self.records.shut(head)
 
-    def _has_lingered(self, batch: Batch, now: int) -> bool:
+    def _has_lingered(self, batch: ProducerBatch, now: int) -> bool:
         return now >= batch.created_ms + self._config.linger_ms or self.records.full
 
-    def unfinished(self) -> list[Batch]:
+    def unfinished(self) -> list[ProducerBatch]:
         """All unfinished batches, in no particular order. A split batch is given as its
         original."""
         return [batch.root for batch in self._queued()]
 
-    def _queued(self) -> list[Batch]:
+    def _queued(self) -> list[ProducerBatch]:
         return [batch for queue in self._active.values() for batch in (*queue.sent, *queue.fresh)]
 
     def abandon(self, error: Exception) -> None:
@@ -239,12 +239,12 @@ class ProducerCore:
         self._generation += 1
         self.wants_identity = False
 
-    def drain(self, leader: Callable[[str, int], int], now: int) -> dict[int, list[Batch]]:
+    def drain(self, leader: Callable[[str, int], int], now: int) -> dict[int, list[ProducerBatch]]:
         """Batches to send now, one list (one request) per node; they count as in flight.
 
         `leader` names the node of a partition, -1 when unknown.
         """
-        calls: dict[int, list[Batch]] = {}
+        calls: dict[int, list[ProducerBatch]] = {}
         sizes: dict[int, int] = {}
         for name, queue in list(self._active.items()):
             if queue.orphaned and not queue.in_flight and self._queues.get(name) is queue:
@@ -280,7 +280,7 @@ class ProducerCore:
         self._turn = (self._turn + 1) % len(items)
         return items[self._turn :] + items[: self._turn]
 
-    def _next(self, queue: _Queue, now: int) -> Batch | None:
+    def _next(self, queue: _Queue, now: int) -> ProducerBatch | None:
         """The batch of this partition that may go out, if any."""
         if queue.in_flight < len(queue.sent):
             # Something waits for a repetition: oldest first, alone.
@@ -334,7 +334,7 @@ class ProducerCore:
         queue.start_over = False
         return True
 
-    def _take(self, queue: _Queue, batch: Batch) -> None:
+    def _take(self, queue: _Queue, batch: ProducerBatch) -> None:
         if batch.state is BatchState.READY:
             queue.fresh.popleft()
             queue.sent.append(batch)
@@ -347,7 +347,7 @@ class ProducerCore:
         batch.attempts += 1
         queue.in_flight += 1
 
-    def _stamp(self, batch: Batch, identity: Identity, sequence: int) -> None:
+    def _stamp(self, batch: ProducerBatch, identity: Identity, sequence: int) -> None:
         batch.stamp(
             self._config.compression,
             self._config.compression_level,
@@ -382,7 +382,7 @@ class ProducerCore:
         """A request to `node` ended, one way or another; report its batches right after."""
         self._in_flight[node] -= 1
 
-    def acknowledged(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
+    def acknowledged(self, batch: ProducerBatch, base_offset: int, log_append_time: int) -> None:
         """The node has the batch. Nothing new if it was given up meanwhile (`abandon`)."""
         if batch.done:
             return
@@ -396,7 +396,9 @@ class ProducerCore:
         self._finish(queue, batch, None)
         self._settle(queue)
 
-    def failed(self, batch: Batch, error: Exception, now: int, *, moved: bool = False) -> None:
+    def failed(
+        self, batch: ProducerBatch, error: Exception, now: int, *, moved: bool = False
+    ) -> None:
         """An attempt failed: a `KafkaError` is the node's answer, anything else means no answer.
 
         `moved`: the answer named a leader that was not known yet, so there is no need to wait
@@ -430,7 +432,7 @@ class ProducerCore:
             self._give_up(queue, batch, error)
         self._settle(queue)
 
-    def _repeat(self, batch: Batch, now: int, at_once: bool) -> None:
+    def _repeat(self, batch: ProducerBatch, now: int, at_once: bool) -> None:
         batch.state = BatchState.WAITING
         batch.retry_ms = now
         if not at_once:
@@ -441,7 +443,7 @@ class ProducerCore:
                 self._below,
             )
 
-    def _cut(self, queue: _Queue, batch: Batch, now: int) -> None:
+    def _cut(self, queue: _Queue, batch: ProducerBatch, now: int) -> None:
         """Replace a batch that the broker found too large with its parts.
 
         The parts keep their records' sequences, so a broker that already has the whole batch
@@ -456,7 +458,7 @@ class ProducerCore:
             part.state, part.retry_ms = BatchState.WAITING, now
             queue.sent.insert(place + offset, part)
 
-    def _sequence_lost(self, queue: _Queue, batch: Batch, error: Exception) -> None:
+    def _sequence_lost(self, queue: _Queue, batch: ProducerBatch, error: Exception) -> None:
         """The node expected another sequence. Only the oldest batch can be the cause."""
         batch.state = BatchState.WAITING
         if queue.sent[0] is not batch:
@@ -484,12 +486,12 @@ class ProducerCore:
                 self.records.shut(batch)
             self._release(batch, self._expired(batch))
 
-    def _expired(self, batch: Batch) -> DeliveryFailed:
+    def _expired(self, batch: ProducerBatch) -> DeliveryFailed:
         seconds = self._config.delivery_timeout_ms / 1000
         return self._undelivered(batch, f"was not taken within {seconds:g} s")
 
     @staticmethod
-    def _undelivered(batch: Batch, what: str) -> DeliveryFailed:
+    def _undelivered(batch: ProducerBatch, what: str) -> DeliveryFailed:
         """The error for a failed batch, with the number of attempts and the last error."""
         attempts = f"{batch.attempts} attempt{'' if batch.attempts == 1 else 's'}"
         last = f"; the last: {batch.last_error}" if batch.last_error is not None else ""
@@ -503,15 +505,15 @@ class ProducerCore:
         error.__cause__ = batch.last_error
         return error
 
-    def _give_up(self, queue: _Queue, batch: Batch, error: Exception) -> None:
+    def _give_up(self, queue: _Queue, batch: ProducerBatch, error: Exception) -> None:
         queue.start_over = self._config.enable_idempotence
         self._finish(queue, batch, error)
 
-    def _finish(self, queue: _Queue, batch: Batch, error: Exception | None) -> None:
+    def _finish(self, queue: _Queue, batch: ProducerBatch, error: Exception | None) -> None:
         queue.sent.remove(batch)
         self._release(batch, error)
 
-    def _release(self, batch: Batch, error: Exception | None) -> None:
+    def _release(self, batch: ProducerBatch, error: Exception | None) -> None:
         if error is None:
             self.counters.delivered += batch.count
         else:
@@ -542,7 +544,7 @@ class ProducerCore:
                 queue.fresh.appendleft(batch)
 
 
-def _too_large(batch: Batch, cause: Exception) -> KafkaError:
+def _too_large(batch: ProducerBatch, cause: Exception) -> KafkaError:
     error = KafkaError(
         ErrorCode.MESSAGE_TOO_LARGE,
         f"{batch.topic}-{batch.partition} takes no record of {batch.size - HEADER_SIZE} bytes: "

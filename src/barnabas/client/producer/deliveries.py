@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from barnabas.client.errors import DeliveryFailed
 from barnabas.client.producer.accumulator import Piece
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.refusals import record_error
 
 _log = logging.getLogger("barnabas.client.producer")
@@ -34,7 +34,7 @@ class RecordRange(NamedTuple):
     records: int
 
 
-NO_BATCH: Final = Batch("", -1, 0, 0)
+NO_BATCH: Final = ProducerBatch("", -1, 0, 0)
 """Stands for the batch of a record that is in none yet."""
 
 
@@ -44,22 +44,22 @@ def wake(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-def _settled(batch: Batch) -> asyncio.Future[None]:
+def _settled(batch: ProducerBatch) -> asyncio.Future[None]:
     future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     batch.listeners.append(lambda _: wake(future))
     return future
 
 
-async def all_settled(batches: Iterable[Batch]) -> None:
+async def all_settled(batches: Iterable[ProducerBatch]) -> None:
     """Wait until all these batches are delivered or have failed."""
     for batch in batches:
         if not batch.done:
             await _settled(batch)
 
 
-def refused(topic: str, error: Exception) -> Batch:
+def refused(topic: str, error: Exception) -> ProducerBatch:
     """A failed placeholder batch for a record that was rejected before batching."""
-    batch = Batch(topic, -1, 0, 0)
+    batch = ProducerBatch(topic, -1, 0, 0)
     batch.result_checked = True
     batch.finish(error)
     return batch
@@ -115,7 +115,7 @@ class Delivery(_Result):
 
     __slots__ = ("batch", "index")
 
-    def __init__(self, batch: Batch, index: int) -> None:
+    def __init__(self, batch: ProducerBatch, index: int) -> None:
         self.batch = batch
         self.index = index
 
@@ -171,7 +171,7 @@ class Delivery(_Result):
             self._notify(callback)
             return
 
-        def settled(known: Batch) -> None:
+        def settled(known: ProducerBatch) -> None:
             if known is self.batch:
                 self._notify(callback)
             else:  # it waited for its topic or its schema, and is in a batch now
@@ -232,7 +232,7 @@ class Deliveries(_Result):
         else:
             self._listen(waiting, lambda _: self._when_done(callback))
 
-    def _listen(self, batch: Batch, listener: Callable[[object], None]) -> None:
+    def _listen(self, batch: ProducerBatch, listener: Callable[[object], None]) -> None:
         batch.listeners.append(listener)
 
     def failed(self) -> int:
@@ -279,9 +279,9 @@ class UnreportedFailures:
     """Failed batches, kept until `flush` reports those whose result nobody has looked at."""
 
     def __init__(self) -> None:
-        self._batches: list[Batch] = []
+        self._batches: list[ProducerBatch] = []
 
-    def note(self, batch: Batch) -> None:
+    def note(self, batch: ProducerBatch) -> None:
         """Remember a failed batch."""
         if len(self._batches) < _MAX_UNREPORTED:
             self._batches.append(batch)

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from barnabas.client.background_tasks import BackgroundTasks
 from barnabas.client.errors import BufferFull, ClientError
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.deliveries import Delivery
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.validation import GivenHeaders, as_content, as_list, checked_headers
@@ -129,7 +129,7 @@ class Encoding:
             raise BufferFull(
                 f"{MAX_WAITING} records wait for the schema registry: await room() before more is sent"
             )
-        delivery = Delivery(Batch(topic, -1, 0, 0), 0)
+        delivery = Delivery(ProducerBatch(topic, -1, 0, 0), 0)
         self._records.append((delivery, record))
         self._background.start("encode", self._run)
         return delivery

@@ -11,7 +11,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import ClientError, RequestTimedOut, broker_error, error_code, is_denial
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.calls import outcomes, produce_request
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.refusals import BatchRefused
@@ -49,7 +49,7 @@ class Requests:
         self._pump = pump
         self._quiet_until_ms = 0
 
-    def not_sent(self, node: int, batches: list[Batch], error: ClientError) -> None:
+    def not_sent(self, node: int, batches: list[ProducerBatch], error: ClientError) -> None:
         """The request was never sent, so, unlike after a lost connection, nothing was written."""
         now = self._cluster.ports.clock.monotonic_ms()
         self._core.request_done(node)
@@ -57,7 +57,7 @@ class Requests:
             refused = KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, str(error))
             self._core.failed(batch, refused, now)
 
-    def send(self, connection: Connection, node: int, batches: list[Batch]) -> None:
+    def send(self, connection: Connection, node: int, batches: list[ProducerBatch]) -> None:
         metadata, timeout = self._cluster.metadata, self._cluster.config.request_timeout_ms
         request = produce_request(
             batches, metadata, self._config.acks, timeout, self._config.transactional_id
@@ -77,7 +77,11 @@ class Requests:
                 self._core.failed(batch, error, self._cluster.ports.clock.monotonic_ms())
 
     def _unanswered(
-        self, node: int, batches: list[Batch], _none: Message | None, error: Exception | None
+        self,
+        node: int,
+        batches: list[ProducerBatch],
+        _none: Message | None,
+        error: Exception | None,
     ) -> None:
         self._core.request_done(node)
         for batch in batches:
@@ -88,7 +92,11 @@ class Requests:
         self._pump()
 
     def _answered(
-        self, node: int, batches: list[Batch], response: Message | None, error: Exception | None
+        self,
+        node: int,
+        batches: list[ProducerBatch],
+        response: Message | None,
+        error: Exception | None,
     ) -> None:
         self._core.request_done(node)
         now = self._cluster.ports.clock.monotonic_ms()
@@ -102,7 +110,7 @@ class Requests:
         self._pump()
 
     def _outcomes(
-        self, node: int, batches: list[Batch], response: ProduceResponse, now: int
+        self, node: int, batches: list[ProducerBatch], response: ProduceResponse, now: int
     ) -> None:
         metadata = self._cluster.metadata
         for each in response.node_endpoints:
@@ -139,6 +147,6 @@ class Requests:
                 "broker %d keeps refusing records, which are sent again. %s", node, refusal
             )
 
-    def _subject(self, batch: Batch) -> str:
+    def _subject(self, batch: ProducerBatch) -> str:
         own = self._config.transactional_id
         return f"topic {batch.topic!r}" + ("" if own is None else f", transactional id {own!r}")

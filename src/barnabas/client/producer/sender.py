@@ -18,7 +18,7 @@ from barnabas.client.errors import ClientError
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.accumulator import NEVER
 from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, PendingRecord
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.calls import ask_identity
 from barnabas.client.producer.columns import ColumnRows
 from barnabas.client.producer.compression import BackgroundCompression
@@ -32,7 +32,7 @@ from barnabas.client.producer.deliveries import (
 )
 from barnabas.client.producer.requests import Requests
 from barnabas.client.producer.rows import Rows, checked
-from barnabas.client.producer.transaction_core import State, TransactionCore
+from barnabas.client.producer.transaction_core import TransactionCore, TransactionPhase
 from barnabas.client.producer.transactions import Transactions
 from barnabas.client.producer.validation import as_partition, check_topic
 from barnabas.ports import Timer
@@ -82,7 +82,7 @@ class Sender:
         self._background = BackgroundTasks(self._background_ended)
         self._topics = BackgroundTasks(self._topic_ended)
         """Topics, and new partitions of known ones, that records wait for."""
-        self._unsent: dict[int, list[list[Batch]]] = {}
+        self._unsent: dict[int, list[list[ProducerBatch]]] = {}
         self._awaiting_metadata = AwaitingMetadata(
             self._records, self._fail_transaction, self.refuse, self._core.counters
         )
@@ -100,7 +100,7 @@ class Sender:
         They get nothing until the metadata is refreshed."""
         self._pumping = False
         """Prevents a nested `_pump`, whose batches would overtake those being sent."""
-        self.on_batch: Callable[[Batch], None] | None = None
+        self.on_batch: Callable[[ProducerBatch], None] | None = None
         """Called with every batch that is delivered or has failed."""
 
     async def __aenter__(self) -> Sender:
@@ -180,7 +180,7 @@ class Sender:
         if self._fatal is not None:
             raise self._fatal
         if self._transaction is not None:
-            self._transaction.require(State.OPEN)
+            self._transaction.require(TransactionPhase.OPEN)
         if batches.buffered_bytes >= batches.memory:
             return None
         own_time = timestamp_ms is not None
@@ -201,7 +201,7 @@ class Sender:
             return 0
         if transaction is not None:
             try:
-                transaction.require(State.OPEN)
+                transaction.require(TransactionPhase.OPEN)
             except (ClientError, KafkaError, RuntimeError):
                 return 0
         return inbox.move(self._clock.wall_ms(), most)
@@ -219,7 +219,7 @@ class Sender:
         """Fail an accepted record that cannot be sent. Its delivery, `flush` and the transaction
         report it."""
         self._core.counters.failed += 1
-        delivery.batch = batch = Batch(topic, -1, 0, 0)
+        delivery.batch = batch = ProducerBatch(topic, -1, 0, 0)
         delivery.index, batch.content.count = 0, 1
         batch.finish(error)
         self._fail_transaction(error)
@@ -315,7 +315,7 @@ class Sender:
             if self._fatal is not None:
                 raise self._fatal
             if self._transaction is not None:
-                self._transaction.require(State.OPEN)
+                self._transaction.require(TransactionPhase.OPEN)
             now = self._clock.monotonic_ms()
             deliveries.pieces += records.extend(topic, number, chunk, now)
             if records.needs_drain:
@@ -363,7 +363,7 @@ class Sender:
 
     # -- batches out --
 
-    def _settled(self, batch: Batch) -> None:
+    def _settled(self, batch: ProducerBatch) -> None:
         """Called when a batch is delivered or has failed."""
         if self.warns_of_seconds and batch.runs and 10**8 <= batch.runs[0][1] < 10**10:
             self.warns_of_seconds = False
@@ -439,7 +439,7 @@ class Sender:
         node = self._cluster.metadata.leader(topic, partition)
         return -1 if node in self._in_doubt else node
 
-    def _send(self, connection: Connection, node: int, batches: list[Batch]) -> None:
+    def _send(self, connection: Connection, node: int, batches: list[ProducerBatch]) -> None:
         if not self._config.acks:
             self._unanswered[node] = connection
         self._requests.send(connection, node, batches)
@@ -512,7 +512,7 @@ class Sender:
         # Elections take time: asking more often than this would only add load.
         await self._clock.sleep(self._cluster.pause_ms(0))
 
-    def _dispatch(self, node: int, batches: list[Batch]) -> None:
+    def _dispatch(self, node: int, batches: list[ProducerBatch]) -> None:
         connection = self._cluster.open_connection(node)
         if node in self._unsent:  # behind what waits for the connection
             self._unsent[node].append(batches)

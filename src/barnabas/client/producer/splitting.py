@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from barnabas.client.producer.batches import Batch
+from barnabas.client.producer.batches import ProducerBatch
 from barnabas.records.batch import HEADER_SIZE, read_header
 from barnabas.records.kernels.sending import record_size
 from barnabas.records.record import Columns, read_columns, record_times
@@ -16,7 +16,7 @@ UNBOUNDED: Final = 1 << 31
 """No size limit is needed for a batch that this producer encoded."""
 
 
-def split(batch: Batch) -> list[Batch]:
+def split(batch: ProducerBatch) -> list[ProducerBatch]:
     """Two parts or more of a sent batch of at least two records, in order, without sequences.
 
     Each holds at most half of it, or one record. Java's producer cuts by `batch.size` at first,
@@ -32,7 +32,7 @@ def split(batch: Batch) -> list[Batch]:
     sizes = [record_size(key, value, headers) for key, value, headers in fields]
     times = record_times(header, columns)
     most = max(max(sizes), sum(sizes) // 2)
-    parts: list[Batch] = []
+    parts: list[ProducerBatch] = []
     start = size = 0
     for index, each in enumerate(sizes):
         if size + each > most and index > start:
@@ -47,9 +47,9 @@ def split(batch: Batch) -> list[Batch]:
 
 
 def _part(
-    batch: Batch, columns: Columns, times: list[int], start: int, end: int, size: int
-) -> Batch:
-    part = Batch(batch.topic, batch.partition, batch.created_ms, batch.deadline_ms)
+    batch: ProducerBatch, columns: Columns, times: list[int], start: int, end: int, size: int
+) -> ProducerBatch:
+    part = ProducerBatch(batch.topic, batch.partition, batch.created_ms, batch.deadline_ms)
     for at in range(start, end):
         part.content.add(columns.keys[at], columns.values[at], times[at], columns.headers[at])
     part.content.size += size

@@ -13,8 +13,7 @@ from typing import Final
 
 from barnabas.client.errors import ClientError
 from barnabas.wire.errors import ErrorCode, KafkaError
-
-Name = tuple[str, int]
+from barnabas.wire.partitions import TopicPartition
 
 FATAL: Final = frozenset(
     {
@@ -33,7 +32,7 @@ FATAL_OF_COORDINATOR: Final = FATAL | {
 """The same for what the transaction coordinator answers: another producer took over the id."""
 
 
-class State(Enum):
+class TransactionPhase(Enum):
     """Where the producer stands."""
 
     NEW = "is not initialised: call init_transactions()"
@@ -48,7 +47,7 @@ class TransactionCore:
     """One transactional producer's state."""
 
     def __init__(self) -> None:
-        self.state = State.NEW
+        self.state = TransactionPhase.NEW
         self.error: Exception | None = None
         self.implicit = False
         """The cluster adds partitions by itself and gives each transaction an epoch of its own."""
@@ -61,12 +60,12 @@ class TransactionCore:
         """EndTxn got no final answer in time: the commit may be repeated."""
         self.committed = False
         """An abort found the transaction committed, and has not reported that yet."""
-        self._known: set[Name] = set()
-        self._asked: set[Name] = set()
+        self._known: set[TopicPartition] = set()
+        self._asked: set[TopicPartition] = set()
 
     # -- the caller --
 
-    def require(self, *states: State) -> None:
+    def require(self, *states: TransactionPhase) -> None:
         """Raises `RuntimeError` in another state, and what made the transaction fail."""
         if self.state in states:
             return
@@ -76,7 +75,7 @@ class TransactionCore:
 
     def ready(self) -> None:
         """The producer has its id, or a transaction is over."""
-        self.state = State.READY
+        self.state = TransactionPhase.READY
         self.error = None
         self.started = self.aborting = self.undecided = False
         self.commit_timed_out = self.committed = False
@@ -85,31 +84,31 @@ class TransactionCore:
 
     def begin(self, *, implicit: bool) -> None:
         """A transaction begins; `implicit` is transaction.version 2. Raises as `require`."""
-        self.require(State.READY)
-        self.state = State.OPEN
+        self.require(TransactionPhase.READY)
+        self.state = TransactionPhase.OPEN
         self.implicit = implicit
 
     def commit(self) -> None:
         """It shall be committed. Raises as `require`."""
-        if self.state is State.FAILED and self.commit_timed_out:
+        if self.state is TransactionPhase.FAILED and self.commit_timed_out:
             self.error = None
         else:
-            self.require(State.OPEN)
-        self.state = State.ENDING
+            self.require(TransactionPhase.OPEN)
+        self.state = TransactionPhase.ENDING
         self.commit_timed_out = False
 
     def abort(self) -> None:
         """It shall be aborted. Raises as `require`."""
-        self.require(State.OPEN, State.FAILED)
-        self.state = State.ENDING
+        self.require(TransactionPhase.OPEN, TransactionPhase.FAILED)
+        self.state = TransactionPhase.ENDING
         self.aborting = True
         self.commit_timed_out = False
         self.error = None
 
     def interrupted(self, error: Exception) -> None:
         """The caller stopped waiting for the commit or abort, so the outcome is unknown."""
-        if self.state is State.ENDING:
-            self.state = State.FAILED
+        if self.state is TransactionPhase.ENDING:
+            self.state = TransactionPhase.FAILED
             self.error = error
             self.aborting = False
             self._asked.clear()
@@ -117,7 +116,7 @@ class TransactionCore:
     @property
     def lost(self) -> Exception | None:
         """The error for queued records once the transaction has failed; otherwise None."""
-        if self.state not in (State.FAILED, State.DEAD):
+        if self.state not in (TransactionPhase.FAILED, TransactionPhase.DEAD):
             return None
         error = ClientError(f"this was not sent, its transaction had failed: {self.error}")
         error.__cause__ = self.error
@@ -125,9 +124,9 @@ class TransactionCore:
 
     # -- partitions --
 
-    def may_send(self, name: Name) -> bool:
+    def may_send(self, name: TopicPartition) -> bool:
         """Whether a batch for this partition may leave; if not, `asked` has the partition."""
-        if self.aborting or self.state not in (State.OPEN, State.ENDING):
+        if self.aborting or self.state not in (TransactionPhase.OPEN, TransactionPhase.ENDING):
             return False
         if self.implicit:
             self.started = True
@@ -138,11 +137,11 @@ class TransactionCore:
         return False
 
     @property
-    def asked(self) -> frozenset[Name]:
+    def asked(self) -> frozenset[TopicPartition]:
         """The partitions that must still be added to the transaction."""
         return frozenset(self._asked)
 
-    def knows(self, names: Iterable[Name]) -> None:
+    def knows(self, names: Iterable[TopicPartition]) -> None:
         """The coordinator has added these partitions."""
         self._known.update(names)
         self._asked.difference_update(names)
@@ -152,7 +151,9 @@ class TransactionCore:
     def failed(self, error: Exception, fatal: frozenset[ErrorCode] = FATAL) -> None:
         """A batch or a request of this transaction failed for good."""
         if isinstance(error, KafkaError) and error.code in fatal:
-            self.state, self.error = State.DEAD, error
-        elif self.state is State.OPEN or (self.state is State.ENDING and not self.aborting):
-            self.state, self.error = State.FAILED, error
+            self.state, self.error = TransactionPhase.DEAD, error
+        elif self.state is TransactionPhase.OPEN or (
+            self.state is TransactionPhase.ENDING and not self.aborting
+        ):
+            self.state, self.error = TransactionPhase.FAILED, error
             self._asked.clear()

@@ -23,9 +23,8 @@ from barnabas.client.producer.calls import identity_in
 from barnabas.client.producer.core import ProducerCore
 from barnabas.client.producer.transaction_core import (
     FATAL_OF_COORDINATOR,
-    Name,
-    State,
     TransactionCore,
+    TransactionPhase,
 )
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequest
@@ -47,6 +46,7 @@ from barnabas.wire.messages.txn_offset_commit_request import (
     TxnOffsetCommitRequestTopic,
 )
 from barnabas.wire.messages.txn_offset_commit_response import TxnOffsetCommitResponse
+from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
 _GROUP: Final = 0
@@ -88,21 +88,21 @@ class Transactions:
     @property
     def open(self) -> bool:
         """Whether there is a transaction to be ended."""
-        return self._state.state in (State.OPEN, State.FAILED)
+        return self._state.state in (TransactionPhase.OPEN, TransactionPhase.FAILED)
 
     async def initialize(self) -> None:
         """Take over the transactional id: an older producer of it is fenced, its transaction over.
 
         Raises `RuntimeError` when that was done already, `KafkaError`, `ClientError`.
         """
-        self._state.require(State.NEW)
+        self._state.require(TransactionPhase.NEW)
         await self._identify(-1, -1)
         self._state.ready()
 
     async def begin(self) -> None:
         """Begin a transaction. Raises `RuntimeError` when there is one already; `KafkaError` and
         `ClientError` when no coordinator is found in `max.block.ms`: none is begun then."""
-        self._state.require(State.READY)
+        self._state.require(TransactionPhase.READY)
         connection = await self._cluster.retrying(
             lambda: self._coordinator(_TRANSACTION, self._id), self._limit_ms
         )
@@ -121,7 +121,7 @@ class Transactions:
         self._state.commit()  # what is sent from now on is refused, not left behind
         try:
             await self._quiesce()
-            self._state.require(State.ENDING)
+            self._state.require(TransactionPhase.ENDING)
             self._state.undecided = True
             await self._end(committed=True)
         except (KafkaError, ClientError) as error:
@@ -171,7 +171,7 @@ class Transactions:
 
     async def send_offsets(self, offsets: Offsets, group: GroupMetadata) -> None:
         """Commit a group's offsets with the transaction. Raises `KafkaError`, `ClientError`."""
-        self._state.require(State.OPEN)
+        self._state.require(TransactionPhase.OPEN)
         topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
         for (topic, partition), at in sorted(checked_offsets(offsets).items()):
             part = TxnOffsetCommitRequestPartition(
@@ -261,7 +261,7 @@ class Transactions:
         if too_late:
             raise AlreadyCommitted("it is too late to abort the transaction: it has been committed")
 
-    async def _add_partitions(self, node: Connection, names: Iterable[Name]) -> None:
+    async def _add_partitions(self, node: Connection, names: Iterable[TopicPartition]) -> None:
         topics = by_topic(names)
         producer_id, epoch = self._core.identity
         request = AddPartitionsToTxnRequest(

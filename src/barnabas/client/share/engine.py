@@ -24,7 +24,7 @@ from barnabas.client.share.holdings import Holdings, Lease, pop_many
 from barnabas.client.share.membership import Membership
 from barnabas.client.share.plain_brokers import GroupFacts, LocalDelays, describe_group
 from barnabas.client.share.records import RELEASE, ShareEvent, Unpacker
-from barnabas.client.share.session import PartitionId, Ranges, Session
+from barnabas.client.share.session import Ranges, Session
 from barnabas.client.share.settings import ShareSettings
 from barnabas.client.share.sources import Sources
 from barnabas.client.share.suspects import Suspects
@@ -40,6 +40,7 @@ from barnabas.client.timeout import within
 from barnabas.ports import Ports, Timer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.share_fetch_response import PartitionData, ShareFetchResponse
+from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import find_tag
 from barnabas.wire.share_tags import HELD_BACK, QUEUE_FACTS, SUSPECT, WORKER, find_numbers
 
@@ -535,7 +536,7 @@ class ShareEngine:
         return not failed
 
     async def _fetch(
-        self, session: Session, partitions: list[PartitionId], wait_ms: int, ranges: Ranges
+        self, session: Session, partitions: list[TopicIdPartition], wait_ms: int, ranges: Ranges
     ) -> None:
         problems: list[Exception] = []
         began_ms = self.clock.monotonic_ms()
@@ -677,7 +678,7 @@ class ShareEngine:
             failed = {partition: error for partition, _ in ranges}
         self._conclude(session, failed)
 
-    def _conclude(self, session: Session, failed: dict[PartitionId, Exception]) -> None:
+    def _conclude(self, session: Session, failed: dict[TopicIdPartition, Exception]) -> None:
         """The request with the session's verdicts is over."""
         for partition, verdict, events in session.in_flight:
             if partition in failed:

@@ -12,10 +12,10 @@ from itertools import repeat, starmap
 from operator import is_, itemgetter
 from typing import Any, Final, TypeVar
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.share.records import ShareEvent
-from barnabas.client.share.session import Outgoing, PartitionId, Session
+from barnabas.client.share.session import Outgoing, Session
 from barnabas.client.share.verdicts import UNSEEN, Verdict
+from barnabas.wire.partitions import TopicIdPartition, TopicPartition
 
 T = TypeVar("T")
 _OFFSET: Final = itemgetter(2)
@@ -37,7 +37,7 @@ class Lease:
     def __init__(
         self,
         session: Session,
-        partition: PartitionId,
+        partition: TopicIdPartition,
         expires_ms: int,
         events: Sequence[ShareEvent],
     ) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, cast
 from barnabas.client.consumer.decoding import Decoder, SchemaLookupNeeded
 from barnabas.client.handlers import runs_on_loop
 from barnabas.client.processing.failures import HandlerDidNotRun, Reject, RetryAfter, as_failure
-from barnabas.client.processing.plan import Plan, ProcessSetup
+from barnabas.client.processing.plan import ProcessingPlan, ProcessSetup
 from barnabas.client.processing.runners import Handler, runner_for
 from barnabas.client.processing.stopping import Stoppable
 from barnabas.client.processing.tracing import traced
@@ -57,7 +57,7 @@ class SharePlan:
     """Whether the loop is the application's, whose `on_error` may use other things of that loop."""
 
     def __post_init__(self) -> None:
-        Plan(cast(Handler, self.handler), self.concurrency, processes=self.processes)
+        ProcessingPlan(cast(Handler, self.handler), self.concurrency, processes=self.processes)
         self.process_setup.check(self.processes)
         if self.on_error is not None and (
             not callable(self.on_error) or runs_on_loop(self.on_error)

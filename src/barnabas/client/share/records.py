@@ -9,11 +9,12 @@ from typing import Final, Generic, NamedTuple, TypeAlias
 from barnabas.client.consumer.records import Batch, K, V
 from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.errors import ClientError
-from barnabas.client.fetching.core import FetchedBatch, TopicPartition
+from barnabas.client.fetching.core import FetchedBatch
 from barnabas.records.batch import BatchHeader, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Headers
 from barnabas.wire.messages.share_fetch_response import AcquiredRecords
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 
 GAP: Final = 0

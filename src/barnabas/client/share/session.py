@@ -28,27 +28,26 @@ from barnabas.wire.messages import share_acknowledge_request as ack
 from barnabas.wire.messages import share_fetch_request as fetch
 from barnabas.wire.messages.share_acknowledge_response import ShareAcknowledgeResponse
 from barnabas.wire.messages.share_fetch_response import PartitionData, ShareFetchResponse
+from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import encode_tag, find_tag
 from barnabas.wire.share_tags import WORKER
 
 _log = logging.getLogger("barnabas.client")
 R = TypeVar("R", ShareFetchResponse, ShareAcknowledgeResponse)
-PartitionId = tuple[bytes, int]
-"""A topic id and a partition."""
 OPEN: Final = 0
 CLOSE: Final = -1
 _MAX_EPOCH: Final = 0x7FFFFFFF
 _WITH_RENEWAL: Final = 2
 _AS_WORKER: Final = encode_tag(WORKER)
 B = TypeVar("B", fetch.AcknowledgementBatch, ack.AcknowledgementBatch)
-Ranges: TypeAlias = dict[tuple[PartitionId, Verdict], list[tuple[int, int]]]
+Ranges: TypeAlias = dict[tuple[TopicIdPartition, Verdict], list[tuple[int, int]]]
 """First and last offsets, by partition and verdict."""
 
 
 class Outgoing(NamedTuple):
     """The application's verdict on some records. It is told whether the broker confirms it."""
 
-    partition: PartitionId
+    partition: TopicIdPartition
     verdict: Verdict
     events: list[ShareEvent]
 
@@ -63,7 +62,7 @@ class Session:
         self.node = node
         self._connection: Connection | None = None
         self._epoch = OPEN
-        self._known: set[PartitionId] = set()
+        self._known: set[TopicIdPartition] = set()
         self._ended = False
         self.lock_ms = 30_000
         self.extended = False
@@ -140,7 +139,7 @@ class Session:
         return response
 
     async def fetch(
-        self, partitions: Sequence[PartitionId], wait_ms: int, ranges: Ranges
+        self, partitions: Sequence[TopicIdPartition], wait_ms: int, ranges: Ranges
     ) -> ShareFetchResponse:
         """Acknowledge `ranges`, then acquire up to `asked` records. Raises `ClientError`, `KafkaError`."""
         if self._connection is None:
@@ -178,7 +177,7 @@ class Session:
 
     async def acknowledge(
         self, ranges: Ranges, *, renew: bool = False
-    ) -> dict[PartitionId, Exception]:
+    ) -> dict[TopicIdPartition, Exception]:
         """Returns the partitions that were not confirmed. Raises `ClientError`, `KafkaError`."""
         topics: dict[bytes, list[ack.AcknowledgePartition]] = defaultdict(list)
         for (topic_id, index), batches in _batches(ranges, ack.AcknowledgementBatch).items():
@@ -188,7 +187,7 @@ class Session:
         )
         return self.refusals(ranges, await self._request(request, ShareAcknowledgeResponse))
 
-    def refusals(self, ranges: Ranges, response: R) -> dict[PartitionId, Exception]:
+    def refusals(self, ranges: Ranges, response: R) -> dict[TopicIdPartition, Exception]:
         """The partitions of `ranges` that a response does not confirm."""
         outcomes = {
             (topic.topic_id, part.partition_index): (
@@ -199,7 +198,7 @@ class Session:
             for topic in response.responses
             for part in topic.partitions
         }
-        failed: dict[PartitionId, Exception] = {}
+        failed: dict[TopicIdPartition, Exception] = {}
         for name, _ in ranges:
             code, message = outcomes.get(name, (ErrorCode.UNKNOWN_SERVER_ERROR, "no result"))
             if code:
@@ -221,10 +220,10 @@ class Session:
 
 def _batches(
     ranges: Ranges, make: Callable[[int, int, list[int]], B]
-) -> dict[PartitionId, list[B]]:
+) -> dict[TopicIdPartition, list[B]]:
     """Each partition's batches in ascending order. Failures are not joined, so that each gets its
     own jitter."""
-    found: dict[PartitionId, list[B]] = defaultdict(list)
+    found: dict[TopicIdPartition, list[B]] = defaultdict(list)
     for (partition, verdict), own in ranges.items():
         typed = [AckRange(first, last, verdict.kind) for first, last in own]
         for first, last, kind in typed if verdict.backs_off else merged(typed):
@@ -236,7 +235,7 @@ def _batches(
     return found
 
 
-def _by_topic(partitions: Iterable[PartitionId]) -> dict[bytes, list[int]]:
+def _by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     topics: dict[bytes, list[int]] = defaultdict(list)
     for topic_id, index in partitions:
         topics[topic_id].append(index)

@@ -7,14 +7,13 @@ from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple
 
 from barnabas.client import unsupported_configs
-from barnabas.client.cluster import Address
 from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.decoding import Decoder
 from barnabas.client.consumer.settings import DESERIALIZERS, topics_and_config
 from barnabas.client.producer.settings import CLIENT, named
 from barnabas.client.unsupported_configs import AcceptedValues
 from barnabas.serialization.conversion import conversion
-from barnabas.wire.addresses import DEFAULT, parse_addresses
+from barnabas.wire.addresses import DEFAULT, Address, parse_addresses
 
 ACQUIRE_MODES: Final = ("batch_optimized", "record_limit")
 """In the order of their numbers in ShareFetch."""

@@ -14,8 +14,8 @@ from typing import Final
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import AuthenticationFailed, ClientError
 from barnabas.client.share.membership import Membership
-from barnabas.client.share.session import PartitionId
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.partitions import TopicIdPartition
 
 _log = logging.getLogger("barnabas.client")
 REST_MS: Final = 1_000
@@ -31,9 +31,9 @@ class Sources:
         self._membership = membership
         self._topics = topics
         self._epoch = 0
-        self._resting: dict[PartitionId, int] = {}
+        self._resting: dict[TopicIdPartition, int] = {}
         self._refreshing = self.stale = False
-        self.leaders: dict[int, list[PartitionId]] = {}
+        self.leaders: dict[int, list[TopicIdPartition]] = {}
         self.names: list[tuple[str, int]] = []
         self.is_complete = False
         """Whether `leaders` has every partition."""
@@ -43,7 +43,7 @@ class Sources:
         metadata, assigned = self._cluster.metadata, self._membership.assignment
         known = filter(None, map(metadata.topics.get, self._topics if assigned else ()))
         others = {(topic.id, index) for topic in known for index in topic.partitions}
-        leaders: dict[int, list[PartitionId]] = defaultdict(list)
+        leaders: dict[int, list[TopicIdPartition]] = defaultdict(list)
         names = []
         for topic_id, index in sorted((others - self._resting.keys()).union(assigned)):
             topic = metadata.names.get(topic_id, "")
@@ -54,7 +54,7 @@ class Sources:
         self.stale |= bool(leaders.pop(-1, None)) or self._epoch != self._membership.epoch
         self._epoch, self.leaders, self.names = self._membership.epoch, leaders, sorted(names)
 
-    def rest(self, partition: PartitionId) -> bool:
+    def rest(self, partition: TopicIdPartition) -> bool:
         """Leave a partition out for a while, unless it is assigned. The group may have no state for
         it yet; otherwise the members that it is assigned to report its error."""
         if partition in self._membership.assignment:

@@ -23,8 +23,9 @@ from barnabas.connect.errors import (
     RetriableError,
     require,
 )
-from barnabas.connect.records import Batch, TopicPartition
+from barnabas.connect.records import Batch
 from barnabas.wire.lineage import Position
+from barnabas.wire.partitions import TopicPartition
 
 OFFSETS_TABLE: Final = "_connect_offsets"
 

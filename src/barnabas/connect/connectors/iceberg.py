@@ -34,7 +34,8 @@ from barnabas.connect.connectors.warehouse import (
 )
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, require
 from barnabas.connect.patterns import compile_pattern
-from barnabas.connect.records import Batch, Record, TopicPartition, batched
+from barnabas.connect.records import Batch, Record, batched
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.connect.connectors.iceberg_table import IcebergTable

@@ -30,9 +30,9 @@ from barnabas.connect.connectors.warehouse import (
     net_changes,
 )
 from barnabas.connect.errors import ConnectError, MismatchError, require
-from barnabas.connect.records import TopicPartition
 from barnabas.connect.schema import Schema
 from barnabas.wire.lineage import Position
+from barnabas.wire.partitions import TopicPartition
 
 _io, _expressions, _errors, _tables = (
     require(f"pyiceberg.{name}", "iceberg")

@@ -26,11 +26,12 @@ from barnabas.connect.connectors.mirror_config import (
 )
 from barnabas.connect.connectors.mirror_formats import COPY_HEADER, encode_sync
 from barnabas.connect.errors import ConnectError
-from barnabas.connect.records import Batch, Position, TopicPartition
+from barnabas.connect.records import Batch, Position
 from barnabas.connect.runtime.topics import create_topic
 from barnabas.connect.schema import Schema
 from barnabas.sync import Admin, Consumer, Producer
 from barnabas.wire import lineage
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
 SYNC_SECONDS: Final = 1.0

@@ -27,9 +27,10 @@ from barnabas.connect.connectors.mirror_formats import (
     encode_checkpoint,
     encode_heartbeat,
 )
-from barnabas.connect.records import Record, TopicPartition
+from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
 from barnabas.sync import Consumer
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
 _CATCH_UP_FETCHES: Final = 50

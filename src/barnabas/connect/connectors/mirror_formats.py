@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from barnabas.connect.records import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 HEARTBEATS: Final = "heartbeats"
 MAX_SYNCS: Final = 256

@@ -39,9 +39,10 @@ from barnabas.connect.connectors.partitioners import segment
 from barnabas.connect.connectors.stores import Store, open_store
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable, require
 from barnabas.connect.logical import DAY_MS, text_of, to_time_ms
-from barnabas.connect.records import Batch, Record, TopicPartition
+from barnabas.connect.records import Batch, Record
 from barnabas.connect.schema import Schema
 from barnabas.wire.lineage import Position
+from barnabas.wire.partitions import TopicPartition
 
 OFFSET: Final = "\0"
 """Stands for the first offset in the name of an object."""

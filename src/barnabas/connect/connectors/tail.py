@@ -21,7 +21,7 @@ from barnabas.connect.connector import Context, Polled, Source
 from barnabas.connect.connectors.file_writers import WRITER_WAIT_MS
 from barnabas.connect.connectors.tail_cursor import Cursor, Moved, StoredCursor, Unreadable
 from barnabas.connect.connectors.tail_files import Finder, path_text
-from barnabas.connect.connectors.tail_rotation import Log, Start, Tracker
+from barnabas.connect.connectors.tail_rotation import Start, TailedPath, Tracker
 from barnabas.connect.errors import ConfigError, ConnectError, DataError
 from barnabas.connect.records import Batch, Position, Record
 from barnabas.connect.schema import Schema
@@ -177,7 +177,9 @@ class LogTailSource(Source):
             for log in logs.values() if "digest" not in offset else ():
                 log.cursors = [each for each in log.cursors if each.file.id != identity]
             stored = StoredCursor(name, offset["position"], offset.get("digest"), *identity)
-            logs.setdefault(name, Log(name, name, start=start)).cursors.append(stored.cursor(name))
+            logs.setdefault(name, TailedPath(name, name, start=start)).cursors.append(
+                stored.cursor(name)
+            )
             markers.append(self._marker(partition, _IMPORTED))
         return markers
 
@@ -216,7 +218,7 @@ class LogTailSource(Source):
         self.context.unfinished = self._waits or not all(log.settled for log in logs.values())
         return batches
 
-    def _read_log(self, log: Log) -> list[Batch]:
+    def _read_log(self, log: TailedPath) -> list[Batch]:
         batches = []
         for cursor in log.cursors:
             if cursor.done or cursor.copy or cursor.refused:
@@ -281,7 +283,7 @@ class LogTailSource(Source):
             quiet = max(quiet, time.time() - cursor.reader.status().st_ctime)
         return quiet * 1000
 
-    def _consume(self, log: Log, cursor: Cursor, new: bytes) -> list[Batch]:
+    def _consume(self, log: TailedPath, cursor: Cursor, new: bytes) -> list[Batch]:
         """Send the records that are complete, and close a rotated file that is finished."""
         live, data = cursor.file.live, cursor.pending + new
         if not data and (live or not (cursor.active or cursor.reader)):
@@ -371,7 +373,7 @@ class LogTailSource(Source):
                 texts.append(text.replace("\r\n", "\n").removesuffix("\r"))
         return texts
 
-    def _batch(self, log: Log, values: list[str]) -> Batch:
+    def _batch(self, log: TailedPath, values: list[str]) -> Batch:
         log.stored = log.state()
         return Batch(
             self.config["topic"],
@@ -394,14 +396,14 @@ class LogTailSource(Source):
             cursor.close()
 
 
-def _stored_log(name: str, offset: Position) -> Log:
+def _stored_log(name: str, offset: Position) -> TailedPath:
     """Raises `ConnectError`."""
     try:
         rows = [StoredCursor(*row) for row in json.loads(offset["files"])]
         if not all(type(row.position) is int and row.position >= 0 for row in rows):
             raise ValueError
         cursors = [row.cursor(name) for row in rows]
-        return Log(name, offset["target"], cursors, stored=offset["files"])
+        return TailedPath(name, offset["target"], cursors, stored=offset["files"])
     except (KeyError, TypeError, ValueError):
         raise ConnectError(
             f"the offset of {name} is not one that the connector has stored; set it to null"

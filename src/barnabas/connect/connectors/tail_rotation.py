@@ -34,7 +34,7 @@ Start: TypeAlias = Literal["beginning", "end"]
 
 
 @dataclass
-class Log:
+class TailedPath:
     """A path that the globs match, with the cursors of its files from the oldest to the live one."""
 
     name: str
@@ -64,8 +64,8 @@ class Tracker:
         self, finder: Finder, allowed: Callable[[str], Path], warn: Callable[[str], None]
     ) -> None:
         self._finder, self._allowed, self._warn = finder, allowed, warn
-        self.logs: dict[str, Log] = {}
-        self.dormant: dict[str, Log] = {}
+        self.logs: dict[str, TailedPath] = {}
+        self.dormant: dict[str, TailedPath] = {}
         """Logs without any file. They keep their cursors, since a volume may come back."""
 
     def open(self, file: Found) -> Reader:
@@ -78,7 +78,7 @@ class Tracker:
             self._warn(f"{file.path} is not read yet: {error.strerror}")
             raise Moved from None
 
-    def scan(self, start: Start | None = None) -> list[Log]:
+    def scan(self, start: Start | None = None) -> list[TailedPath]:
         """Place all cursors, and return the logs in which something has changed.
 
         `start` applies to the logs that this scan is the first to see.
@@ -98,7 +98,7 @@ class Tracker:
         free = self._finder.find((each.name, each.target) for each in self.logs.values())
         for file in sorted(free.values(), key=lambda each: each.modified):
             if file.log not in self.logs:
-                new = Log(file.log, file.log, start=start)
+                new = TailedPath(file.log, file.log, start=start)
                 self.logs[file.log] = self.dormant.pop(file.log, new)
             if file.live:
                 self.logs[file.log].target = file.path
@@ -115,7 +115,7 @@ class Tracker:
                 log.settled, log.start = True, None
 
     @staticmethod
-    def _summary(log: Log) -> list[object]:
+    def _summary(log: TailedPath) -> list[object]:
         return [(c.file.id, c.position, c.copy, c.missing, c.active) for c in log.cursors]
 
     def _follow_inodes(self, free: dict[FileId, Found]) -> set[Cursor]:
@@ -168,7 +168,7 @@ class Tracker:
         cursor.active |= file.live
         cursor.unread = file.compressed or file.size != cursor.position + len(cursor.pending)
 
-    def _settle(self, log: Log, lost: list[Cursor], new: list[Found]) -> None:
+    def _settle(self, log: TailedPath, lost: list[Cursor], new: list[Found]) -> None:
         """Raises `Moved`. Each step leaves the cursors valid, so the next scan can go on."""
         gone = [cursor for cursor in lost if not self._move(log, cursor, lost, new)]
         if sudden := [each for each in gone if each.position and not (each.missing or each.sought)]:
@@ -204,7 +204,7 @@ class Tracker:
         if kept or added:
             log.cursors = sorted([*kept, *added], key=lambda each: each.file.order)
 
-    def _move(self, log: Log, cursor: Cursor, lost: list[Cursor], new: list[Found]) -> bool:
+    def _move(self, log: TailedPath, cursor: Cursor, lost: list[Cursor], new: list[Found]) -> bool:
         """Find the content of a cursor in another file."""
         if not cursor.position or cursor.digest is None:
             return False
@@ -243,7 +243,7 @@ class Tracker:
             self._take(cursor, file)
         return file is not None
 
-    def _take_copy(self, log: Log, cursor: Cursor, copies: list[Cursor]) -> bool:
+    def _take_copy(self, log: TailedPath, cursor: Cursor, copies: list[Cursor]) -> bool:
         copy = next((each for each in copies[::-1] if self._fits(cursor, each.file)), None)
         if copy is not None:
             log.cursors.remove(copy)
@@ -292,7 +292,7 @@ class Tracker:
                 cursor.done = cursor.file.compressed
         return True
 
-    def _begin(self, log: Log, file: Found, kept: list[Cursor]) -> Cursor:
+    def _begin(self, log: TailedPath, file: Found, kept: list[Cursor]) -> Cursor:
         """The cursor of a file that has none."""
         cursor = Cursor(file, sample=Sample())
         selected = file.live or file.matched
@@ -314,7 +314,7 @@ class Tracker:
         return cursor
 
     def _report(
-        self, log: Log, gone: list[Cursor], kept: list[Cursor], added: list[Cursor]
+        self, log: TailedPath, gone: list[Cursor], kept: list[Cursor], added: list[Cursor]
     ) -> None:
         """Say which lines may be lost."""
         has_copy = any(each.copy for each in log.cursors)

@@ -16,8 +16,9 @@ from barnabas.connect.connectors.exact.rows import RowRules, TableOwners
 from barnabas.connect.connectors.exact.tables import Change
 from barnabas.connect.connectors.object_store import estimated_bytes
 from barnabas.connect.errors import ConfigError, DataError
-from barnabas.connect.records import Batch, TopicPartition, batched
+from barnabas.connect.records import Batch, batched
 from barnabas.host.clock import monotonic_ms
+from barnabas.wire.partitions import TopicPartition
 
 MAX_BUFFER_BYTES: Final = 128 << 20
 

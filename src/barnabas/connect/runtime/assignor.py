@@ -13,7 +13,7 @@ from barnabas.connect.runtime.config_store import CONNECTOR, Work
 
 
 @dataclass
-class Plan:
+class AssignmentPlan:
     """The result of one round, by member id."""
 
     assigned: dict[str, set[Work]]
@@ -32,10 +32,12 @@ class Assignor:
         self._members: set[str] = set()
         self._deadline: int | None = None
 
-    def plan(self, configured: Set[Work], held: Mapping[str, Set[Work]], now_ms: int) -> Plan:
+    def plan(
+        self, configured: Set[Work], held: Mapping[str, Set[Work]], now_ms: int
+    ) -> AssignmentPlan:
         """`held` is what each member says it has."""
         members = sorted(held)
-        plan = Plan({m: set() for m in members}, {m: set() for m in members}, set(), 0)
+        plan = AssignmentPlan({m: set() for m in members}, {m: set() for m in members}, set(), 0)
         kept: dict[str, set[Work]] = {member: set() for member in members}
         taken: set[Work] = set()
         for member in members:
@@ -60,7 +62,7 @@ class Assignor:
         return plan
 
     def _hold_back(
-        self, plan: Plan, free: set[Work], held: Mapping[str, Set[Work]], now_ms: int
+        self, plan: AssignmentPlan, free: set[Work], held: Mapping[str, Set[Work]], now_ms: int
     ) -> None:
         lost = {work for work in free if work in self.owners and self.owners[work] not in held}
         newcomer = any(member not in self._members and not held[member] for member in held)
@@ -72,7 +74,7 @@ class Assignor:
             self._deadline = None
 
 
-def _spread(plan: Plan, loads: dict[str, list[Work]], fresh: list[Work]) -> None:
+def _spread(plan: AssignmentPlan, loads: dict[str, list[Work]], fresh: list[Work]) -> None:
     """Give new work to the least loaded members, then revoke what keeps the loads uneven."""
     counts = {member: len(load) for member, load in loads.items()}
     for work in fresh:

@@ -15,7 +15,7 @@ from barnabas.client.membership.events import Compute, GroupConfig, Synced
 from barnabas.connect.runtime import protocol
 from barnabas.connect.runtime.assignor import Assignor
 from barnabas.connect.runtime.config_store import ConfigState, Work
-from barnabas.connect.runtime.logs import Log
+from barnabas.connect.runtime.logs import KeyedLog
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.host import open_ports
 from barnabas.host.clock import monotonic_ms
@@ -86,7 +86,7 @@ async def join(stack: AsyncExitStack, config: WorkerConfig, handler: GroupProtoc
 class WorkerGroup(Group):
     """A member of a group of distributed workers."""
 
-    def __init__(self, state: ConfigState, log: Log, config: WorkerConfig, url: str) -> None:
+    def __init__(self, state: ConfigState, log: KeyedLog, config: WorkerConfig, url: str) -> None:
         super().__init__(state)
         self.settled.clear()
         self.is_leader = False

@@ -23,7 +23,7 @@ def to_json(value: object) -> bytes:
     return text.encode(errors="backslashreplace")  # JSON's escape for a lone surrogate
 
 
-class Log(Protocol):
+class KeyedLog(Protocol):
     """Keyed records, of which the last for each key counts."""
 
     async def start(self, apply: Apply) -> None:
@@ -46,20 +46,20 @@ class MemoryLog:
         self._offset = 0
 
     async def start(self, apply: Apply) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
         self._apply = apply
 
     async def append(self, entries: Sequence[Entry]) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
         for key, value in entries:
             self._offset += 1
             self._apply(key, value, self._offset)
 
     async def read_to_end(self) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
 
     async def close(self) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
 
 
 class FileLog:
@@ -69,12 +69,12 @@ class FileLog:
         self._path, self._java_copy = path, path.with_name(path.name + ".java")
 
     async def start(self, apply: Apply) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
         self._apply = apply
         await self.read_to_end()
 
     async def append(self, entries: Sequence[Entry]) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
         try:
             await asyncio.to_thread(self._write, entries)
         except OSError as error:
@@ -83,12 +83,12 @@ class FileLog:
             self._apply(key, value, 0)
 
     async def read_to_end(self) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
         for key, value in self._read().items():
             self._apply(key.encode(), to_json(value), 0)
 
     async def close(self) -> None:
-        """See `Log`."""
+        """See `KeyedLog`."""
 
     def left_by_java(self) -> dict[str, Any]:
         """The offsets as Java's worker left them, if the file was its own."""
@@ -137,7 +137,7 @@ class KafkaLog(CompactedTopic):
     log = logging.getLogger("barnabas.connect")
 
     async def start(self, apply: Apply, *, read_committed: bool = False) -> None:
-        """See `Log`. Raises `ConnectError` for a topic that would lose records."""
+        """See `KeyedLog`. Raises `ConnectError` for a topic that would lose records."""
         try:
             await super().start(apply, read_committed=read_committed)
         except UnusableTopic as error:

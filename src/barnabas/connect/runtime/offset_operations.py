@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from barnabas import Admin, AdminError
-from barnabas.connect.records import TopicPartition
 from barnabas.connect.rest.client import RestError
 from barnabas.connect.runtime import output_forms
 from barnabas.connect.runtime.calls import Caller, in_thread
@@ -15,6 +14,7 @@ from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.offset_store import ends_of
 from barnabas.connect.runtime.operations import Operations
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 Pairs = list[tuple[Any, Any]]
 

@@ -10,7 +10,7 @@ from typing import Any
 from barnabas.client.compacted_topic import CompactedTopic, Entry
 from barnabas.connect.connector import SourceOffsets, position_key
 from barnabas.connect.records import Position
-from barnabas.connect.runtime.logs import Log, to_json
+from barnabas.connect.runtime.logs import KeyedLog, to_json
 
 
 def ends_of(connector: str) -> str:
@@ -21,7 +21,7 @@ def ends_of(connector: str) -> str:
 class OffsetTable:
     """The offsets in one topic or file."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: KeyedLog) -> None:
         self.log = log
         self.offsets: dict[str, dict[Any, tuple[Position, Position | None]]] = {}
         self._keys: dict[Any, bytes] = {}
@@ -57,7 +57,9 @@ def _payload(value: Any) -> Any:
 class OffsetStore:
     """The worker's offsets, and those of connectors that have an `offsets.storage.topic`."""
 
-    def __init__(self, log: Log, topic: str | None, open_topic: Callable[[str], Log]) -> None:
+    def __init__(
+        self, log: KeyedLog, topic: str | None, open_topic: Callable[[str], KeyedLog]
+    ) -> None:
         self.shared = OffsetTable(log)
         self._topic, self._open_topic = topic, open_topic
         self._own: dict[str, OffsetTable] = {}

@@ -23,7 +23,7 @@ from barnabas.client.lineage import locate_blocking
 from barnabas.connect import microseconds
 from barnabas.connect.connector import Sink, SinkContext, TopicInfo
 from barnabas.connect.errors import ConnectError, DataError, Unavailable
-from barnabas.connect.records import Batch, Record, TopicPartition
+from barnabas.connect.records import Batch, Record
 from barnabas.connect.runtime.bad_records import BadRecords
 from barnabas.connect.runtime.calls import Caller
 from barnabas.connect.runtime.connector_config import ConnectorSpec
@@ -35,6 +35,7 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.sync import Admin, Consumer
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import LINEAGE_TOPIC, Position, Verdict
+from barnabas.wire.partitions import TopicPartition
 
 POLL_MS: Final = 100
 TICK_MS: Final = 1000

@@ -8,7 +8,7 @@ import logging
 from typing import Any, NamedTuple
 
 from barnabas.connect.runtime.config_store import CONNECTOR, Work
-from barnabas.connect.runtime.logs import Log, to_json
+from barnabas.connect.runtime.logs import KeyedLog, to_json
 from barnabas.host.clock import wall_ms
 
 _log = logging.getLogger("barnabas.connect")
@@ -27,7 +27,7 @@ class Status(NamedTuple):
 class StatusStore:
     """Writes go out in order without being awaited; reads see what has come back."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: KeyedLog) -> None:
         self.log = log
         self.statuses: dict[Work, Status] = {}
         self.topics: dict[str, set[str]] = {}

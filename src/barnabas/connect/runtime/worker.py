@@ -23,7 +23,7 @@ from barnabas.connect.runtime.config_store import ConfigState, Work
 from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.group import Group, WorkerGroup
 from barnabas.connect.runtime.log_levels import LogLevels
-from barnabas.connect.runtime.logs import FileLog, KafkaLog, Log, MemoryLog
+from barnabas.connect.runtime.logs import FileLog, KafkaLog, KeyedLog, MemoryLog
 from barnabas.connect.runtime.metrics import worker_samples
 from barnabas.connect.runtime.offset_store import OffsetStore
 from barnabas.connect.runtime.source_task import transactional_id
@@ -67,7 +67,7 @@ class Worker:
         file = real_path(config["offset.storage.file.filename"])
         offsets = self._topic("offset", topic) if topic else FileLog(file)
         self.offsets = OffsetStore(offsets, topic, lambda name: self._topic("offset", name))
-        self.configs: Log = self._topic("config") if config.distributed else MemoryLog()
+        self.configs: KeyedLog = self._topic("config") if config.distributed else MemoryLog()
         self.statuses = StatusStore(self._topic("status") if config.distributed else MemoryLog())
         self.group = Group(self.state)
         if config.distributed:

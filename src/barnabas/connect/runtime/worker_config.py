@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from barnabas.client.admin.settings import ADMIN, connection_settings
 from barnabas.client.properties_file import load_logins
-from barnabas.connect.access import Access, real_path
+from barnabas.connect.access import FileAccess, real_path
 from barnabas.connect.config import Setting, parse, prefixed, unknown_keys
 from barnabas.connect.errors import ConfigError, Problem, raise_problems
 from barnabas.connect.runtime.java_clients import client_problem, translated
@@ -214,7 +214,7 @@ class WorkerConfig:
             host = "127.0.0.1"
         return Listener(scheme, host, port)
 
-    def _access(self, files: Iterable[Path]) -> Access:
+    def _access(self, files: Iterable[Path]) -> FileAccess:
         commands = {}
         for name, line in prefixed(self.raw, "commands.").items():
             try:
@@ -231,4 +231,4 @@ class WorkerConfig:
         own += [each.path.strip() for each in named_files(self.raw) if each.secret]
         protected = [real_path(each) for each in own if each]
         protected += [real_path(Path(__file__).parents[2]), *self.plugin_paths]
-        return Access(folders if self.exposed or allowed else None, protected, commands)
+        return FileAccess(folders if self.exposed or allowed else None, protected, commands)

@@ -21,13 +21,14 @@ from barnabas.client.errors import ClientError
 from barnabas.client.lineage import connections_opened, locate_blocking, read_rollbacks_blocking
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import ConnectError, Unavailable
-from barnabas.connect.records import Position, TopicPartition
+from barnabas.connect.records import Position
 from barnabas.connect.runtime.connector_config import ON_LOSS, ConnectorSpec
 from barnabas.connect.runtime.task import TaskRunner
 from barnabas.host.clock import wall_ms
 from barnabas.sync import Admin, Producer
 from barnabas.wire import lineage
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
 _DESCRIBE_MS: Final = 2000

@@ -63,7 +63,7 @@ def _member(kind: type[E], name: str) -> E:
     return known[name]
 
 
-class Access:
+class SecurityOperations:
     """Operations on ACLs and users."""
 
     def __init__(self, monitor: Monitor) -> None:

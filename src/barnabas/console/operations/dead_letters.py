@@ -55,7 +55,7 @@ class DeadLetters:
 
     async def dead_letters(self, request: Named) -> object:
         """The oldest dead letters that were not sent back."""
-        plan = redrive.Plan((), None, None, None, _LETTERS + 1, again=False, execute=False)
+        plan = redrive.RedrivePlan((), None, None, None, _LETTERS + 1, again=False, execute=False)
         dlq, offline = await self._shelf(request.name)
         with closing(dlq):
             moves = (await redrive.redrive(self._monitor.client, dlq, plan)).moves
@@ -94,7 +94,7 @@ class DeadLetters:
             has_origin = letter.reason.topic is not None and has_record(letter.record)
             return has_origin and (request.records is None or place in request.records)
 
-        plan = redrive.Plan(
+        plan = redrive.RedrivePlan(
             [is_chosen], None, None, None, _REDRIVEN_AT_ONCE, again=False, execute=execute
         )
         with closing((await self._shelf(request.name))[0]) as dlq:

@@ -61,7 +61,7 @@ class Produce(Named):
     header_bytes: list[tuple[str, bytes | None]] = field(default_factory=list)
 
 
-class Topics:
+class TopicOperations:
     """Operations on topics."""
 
     def __init__(

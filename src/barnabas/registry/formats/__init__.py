@@ -9,12 +9,12 @@ from typing import Final
 
 from barnabas.registry.errors import Code, InvalidSchema
 from barnabas.registry.formats.json_text import without_comments
-from barnabas.registry.formats.source import Parsed, Problem, Source
+from barnabas.registry.formats.source import Parsed, Problem, SchemaSource
 
 __all__ = [
     "Parsed",
     "Problem",
-    "Source",
+    "SchemaSource",
     "compare",
     "is_well_formed",
     "parse",
@@ -58,7 +58,7 @@ class _Cache:
 _cache: Final = _Cache()
 
 
-def parse(source: Source, *, strict: bool = False) -> Parsed:
+def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
     """Parse a schema, or take it from the cache. `strict` adds the checks for new schemas.
 
     Raises `InvalidSchema`, and `ImportError` without the extra `registry`.
@@ -84,7 +84,7 @@ def parse(source: Source, *, strict: bool = False) -> Parsed:
     return parsed
 
 
-def is_well_formed(source: Source) -> bool:
+def is_well_formed(source: SchemaSource) -> bool:
     """Whether it has the outline of its format, so that some parser may accept it."""
     if source.schema_type == "PROTOBUF":
         return bool(re.search(r"\b(syntax|edition|message|enum|import)\b", source.text))
@@ -92,10 +92,10 @@ def is_well_formed(source: Source) -> bool:
     return source.schema_type in TYPES and text[:1] + text[-1:] in ("{}", "[]")
 
 
-def prepare(source: Source) -> None:
+def prepare(source: SchemaSource) -> None:
     """Fill the cache with all that registering a schema needs."""
     with suppress(InvalidSchema):
-        parse(Source(source.schema_type, parse(source).text, source.references))
+        parse(SchemaSource(source.schema_type, parse(source).text, source.references))
         parse(source, strict=True)
 
 
@@ -109,7 +109,7 @@ def compare(reader: Parsed, writer: Parsed, lenient: bool = False) -> list[Probl
         raise InvalidSchema("its types are nested too deeply to be compared") from None
 
 
-def _checked_size(source: Source) -> int:
+def _checked_size(source: SchemaSource) -> int:
     """The characters of a schema and its references. Raises `InvalidSchema` beyond a limit."""
     if len(source.text) > MAX_SCHEMA_CHARS:
         raise InvalidSchema(f"it has more than {MAX_SCHEMA_CHARS} characters", Code.TOO_LARGE)
@@ -124,7 +124,7 @@ def _checked_size(source: Source) -> int:
     return chars
 
 
-def _parse(source: Source) -> Parsed:
+def _parse(source: SchemaSource) -> Parsed:
     if source.schema_type == "AVRO":
         from barnabas.registry.formats.avro_schema import AvroSchema
 

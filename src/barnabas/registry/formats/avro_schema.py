@@ -14,7 +14,7 @@ import avro.schema
 from barnabas.registry.errors import InvalidSchema
 from barnabas.registry.formats import json_text
 from barnabas.registry.formats.avro_compatibility import LOGICAL, Resolution, logical_type
-from barnabas.registry.formats.source import Budget, Parsed, Problem, Source
+from barnabas.registry.formats.source import Budget, Parsed, Problem, SchemaSource
 
 MAX_MEMBERS: Final = 10_000
 """Fields of a record, or branches of a union. The library's checks are quadratic in them."""
@@ -34,7 +34,7 @@ _STRING_CLASS: Final = "avro.java.string"
 class AvroSchema(Parsed):
     """`schema` is the library's object, with logical types only as the property `LOGICAL`."""
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: SchemaSource) -> None:
         self._names = _Names()
         for _, each in source.dependencies():
             self._names.read(_load(each.text), referenced=True)

@@ -86,35 +86,35 @@ ANYTHING: Final = Node()
 NOTHING: Final = Node(type=frozenset())
 
 
-class Place(NamedTuple):
+class Subschema(NamedTuple):
     """A subschema, the resolver of its `$ref`s, and jsonschema's validator class for its draft."""
 
     schema: Any
     resolver: Any
     draft: Any
 
-    def inner(self, schema: Any) -> Place:
+    def inner(self, schema: Any) -> Subschema:
         """A subschema of this one."""
         if not isinstance(schema, dict):
             return self._replace(schema=schema)
         dialect = referencing.jsonschema.specification_with(self.draft.META_SCHEMA["$schema"])
         resolver = self.resolver.in_subresource(dialect.create_resource(schema))
-        return Place(schema, resolver, self.draft)
+        return Subschema(schema, resolver, self.draft)
 
-    def target(self) -> Place:
+    def target(self) -> Subschema:
         """What its `$ref` names. Raises `Unresolvable`."""
         found = self.resolver.lookup(self.schema["$ref"])
         draft = jsonschema.validators.validator_for(found.contents, self.draft)
-        return Place(found.contents, found.resolver, draft)
+        return Subschema(found.contents, found.resolver, draft)
 
 
 class Graph:
     """The `roots` are the nodes of the given schemas. `unresolved` has the `$ref`s that lead nowhere."""
 
-    def __init__(self, *schemas: Place) -> None:
+    def __init__(self, *schemas: Subschema) -> None:
         self.unresolved: list[str] = []
         self._nodes: dict[int, Node] = {}
-        self._places: list[Place] = []
+        self._places: list[Subschema] = []
         self.roots = [self._node(each) for each in schemas]
         for place in self._places:  # grows
             self._nodes[id(place.schema)].rules = dict(self._rules(place))
@@ -134,7 +134,7 @@ class Graph:
             each.rules = _replaced(each.rules, chosen)
         return [chosen[each] for each in self.roots]
 
-    def _node(self, place: Place) -> Node:
+    def _node(self, place: Subschema) -> Node:
         if isinstance(place.schema, bool):
             return ANYTHING if place.schema else NOTHING
         if id(place.schema) not in self._nodes:
@@ -142,7 +142,7 @@ class Graph:
             self._places.append(place)
         return self._nodes[id(place.schema)]
 
-    def _rules(self, place: Place) -> Iterator[tuple[str, object]]:
+    def _rules(self, place: Subschema) -> Iterator[tuple[str, object]]:
         def node(inner: object) -> Node:
             return self._node(place.inner(inner))
 
@@ -186,7 +186,7 @@ def value_of(value: Any) -> Value:
     return Value(_KIND_OF.get(type(value), "null"), content)
 
 
-def _in_effect(place: Place) -> dict[str, Any]:
+def _in_effect(place: Subschema) -> dict[str, Any]:
     known = {*place.draft.VALIDATORS, "then", "else", "exclusiveMinimum", "exclusiveMaximum"}
     if "unevaluatedItems" in known:
         known |= {"minContains", "maxContains"}

@@ -13,8 +13,8 @@ import referencing
 from barnabas.registry.errors import InvalidSchema
 from barnabas.registry.formats import json_text
 from barnabas.registry.formats.json_compatibility import Comparison, Policy
-from barnabas.registry.formats.json_nodes import Graph, Place
-from barnabas.registry.formats.source import Budget, Parsed, Problem, Source
+from barnabas.registry.formats.json_nodes import Graph, Subschema
+from barnabas.registry.formats.source import Budget, Parsed, Problem, SchemaSource
 from barnabas.serialization import json_drafts
 
 _DIGITS: Final = 1000
@@ -26,7 +26,7 @@ class JsonSchema(Parsed):
     `registry` has its references and can fetch nothing.
     """
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: SchemaSource) -> None:
         self.document = json_text.load(source.text)
         if not isinstance(self.document, dict | bool):
             raise InvalidSchema("a JSON Schema is an object, true or false")
@@ -49,7 +49,7 @@ class JsonSchema(Parsed):
                 relative += [(plain, each), (f"./{plain}", each)]
             self.registry: Any = referencing.Registry().with_resources([*relative, *named])
             resolver = self.registry.resolver_with_root(self._own.resource)
-            self._root = Place(self._own.resource.contents, resolver, self._own.draft)
+            self._root = Subschema(self._own.resource.contents, resolver, self._own.draft)
         self._references = [(name, each.digest) for name, each in source.references]
 
     def means(self, stored: Self, *, loose: bool) -> bool:

@@ -17,7 +17,7 @@ from barnabas.registry.formats import protobuf_dialect as dialect
 from barnabas.registry.formats import protoc
 from barnabas.registry.formats.protobuf_compatibility import Comparison
 from barnabas.registry.formats.protobuf_text import Printer
-from barnabas.registry.formats.source import Parsed, Problem, Source
+from barnabas.registry.formats.source import Parsed, Problem, SchemaSource
 from barnabas.serialization.registry.protobuf_files import (
     DESCRIPTOR,
     GOOGLE,
@@ -41,7 +41,7 @@ class ProtobufSchema(Parsed):
     _fault: str | None = None
     """Why protoc refuses its options. `file` then lacks them, and `text` is as it was given."""
 
-    def __init__(self, source: Source, parse: Callable[[Source], Parsed]) -> None:
+    def __init__(self, source: SchemaSource, parse: Callable[[SchemaSource], Parsed]) -> None:
         self._meanings: dict[tuple[bool, bool], str] = {}
         self.imports: dict[str, Any] = {}
         self._import_well_known(DESCRIPTOR)

@@ -13,24 +13,24 @@ MAX_COMPARISONS: Final = 200_000
 LENIENT_ALLOWS: Final = "The config compatibilityPolicy=LENIENT allows this"
 
 
-class Source:
+class SchemaSource:
     """A schema's text, with the schemas that it refers to by name."""
 
     def __init__(
-        self, schema_type: str, text: str, references: tuple[tuple[str, Source], ...] = ()
+        self, schema_type: str, text: str, references: tuple[tuple[str, SchemaSource], ...] = ()
     ) -> None:
         self.schema_type, self.text, self.references = schema_type, text, references
         named = [(name, each.digest) for name, each in references]
         self.digest: bytes = hashlib.sha256(f"{schema_type!r}{named}{text}".encode()).digest()
 
-    def dependencies(self) -> Iterator[tuple[str, Source]]:
+    def dependencies(self) -> Iterator[tuple[str, SchemaSource]]:
         """Every direct and indirect reference, each after those that it needs.
 
         Where a name stands for several schemas, the first one counts.
         """
         seen: set[str] = set()
 
-        def walk(source: Source) -> Iterator[tuple[str, Source]]:
+        def walk(source: SchemaSource) -> Iterator[tuple[str, SchemaSource]]:
             for name, each in source.references:
                 if name not in seen:
                     seen.add(name)

@@ -16,7 +16,7 @@ from barnabas.records.batch import read_header
 from barnabas.records.kernels.decoding import all_start_with
 from barnabas.records.record import Headers, iter_columns, read_payload
 from barnabas.records.validate import MAX_RECORD_ERRORS
-from barnabas.registry.formats import Source
+from barnabas.registry.formats import SchemaSource
 from barnabas.registry.validation.payloads import decoder
 from barnabas.serialization.wire import read_message_indexes
 from barnabas.wire.primitives import Buffer
@@ -31,7 +31,7 @@ _RECORDS_AT_ONCE: Final = 256
 _MAX_REASON_CHARS: Final = 300
 
 
-class Batch(NamedTuple):
+class CheckedBatch(NamedTuple):
     """A batch whose header has been checked, and how many bytes it may inflate to."""
 
     data: Buffer
@@ -49,7 +49,7 @@ class Verdict(NamedTuple):
     refusal: str | None
     by_message: Mapping[Path, str | None] | None = None
     """For Protobuf where the subject depends on the message: each message's refusal."""
-    decode_with: Source | None = None
+    decode_with: SchemaSource | None = None
 
 
 class Findings(NamedTuple):
@@ -63,7 +63,7 @@ class Findings(NamedTuple):
     """Part and prefix of the records whose schema is allowed."""
 
 
-def all_accepted(batch: Batch, accepted: Accepted) -> bool:
+def all_accepted(batch: CheckedBatch, accepted: Accepted) -> bool:
     """Whether every record has a prefix that is known to pass. The payload is not decoded."""
     data, count = batch.records()
     return all(
@@ -87,7 +87,7 @@ def _schema_id(prefixed: bytes) -> bytes | None:
     return None if size is None or len(prefixed) < size else prefixed[:size]
 
 
-def schema_ids(batch: Batch, parts: Sequence[str]) -> list[tuple[str, bytes]]:
+def schema_ids(batch: CheckedBatch, parts: Sequence[str]) -> list[tuple[str, bytes]]:
     """Each part's ids and GUIDs, with their magic byte, in the order of their first use."""
     found: dict[tuple[str, bytes], None] = {}
     for columns in iter_columns(*batch.records(), _RECORDS_AT_ONCE):
@@ -103,7 +103,7 @@ def schema_ids(batch: Batch, parts: Sequence[str]) -> list[tuple[str, bytes]]:
 class Inspection:
     """Judges each record. It can be pickled, to run in another process."""
 
-    batch: Batch
+    batch: CheckedBatch
     parts: Sequence[str]
     verdicts: Mapping[tuple[str, bytes], Verdict]
     """For all of the batch's `schema_ids`."""

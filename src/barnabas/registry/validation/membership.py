@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from barnabas.registry.records import Version
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.registry.validation.batches import described, id_or_guid
 
 
-def holders(state: State, schema_id: bytes, context: str) -> list[Version]:
+def holders(state: RegistryState, schema_id: bytes, context: str) -> list[Version]:
     """The versions that have an id or a GUID, soft-deleted ones too."""
     found = id_or_guid(schema_id)
     return state.holders(found, context) if isinstance(found, int) else state.by_guid(found)
 
 
-def refusal(state: State, schema_id: bytes, subject: str, context: str) -> str | None:
+def refusal(state: RegistryState, schema_id: bytes, subject: str, context: str) -> str | None:
     """Why an id of `context` does not belong to a stored subject; None if a live version has it."""
     found = holders(state, schema_id, context)
     own = [each for each in found if each.subject == subject]

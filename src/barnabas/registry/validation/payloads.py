@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from barnabas.registry import formats
 from barnabas.registry.errors import InvalidSchema
-from barnabas.registry.formats import Source
+from barnabas.registry.formats import SchemaSource
 from barnabas.registry.validation import avro_data
 
 Decode: TypeAlias = Callable[[bytes, tuple[int, ...]], None]
@@ -27,7 +27,7 @@ _decoders: Final[dict[bytes, Decode]] = {}
 class RecordNames:
     """Finds the names that subject name strategies use. It can be pickled."""
 
-    source: Source
+    source: SchemaSource
 
     def __call__(self, _bench: object = None) -> Iterator[Names | str]:
         """Yields the names, or why the schema does not parse."""
@@ -55,7 +55,7 @@ def _messages(
         yield from _messages(message.nested_type, (*outer, index), name)
 
 
-def decoder(source: Source) -> Decode:
+def decoder(source: SchemaSource) -> Decode:
     """The check of a schema's data."""
     found = _decoders.get(source.digest)
     if found is None:

@@ -33,7 +33,7 @@ T = TypeVar("T")
 _TRY_AGAIN: Final = frozenset({408, 429})
 
 
-class Place(NamedTuple):
+class RegistryUrl(NamedTuple):
     """One address of a registry. `path` has no slash at its end."""
 
     secure: bool
@@ -43,7 +43,7 @@ class Place(NamedTuple):
     user: str | None
 
 
-def places(url: str | Sequence[str]) -> tuple[Place, ...]:
+def places(url: str | Sequence[str]) -> tuple[RegistryUrl, ...]:
     """The addresses in one text with commas, or in a list. Raises `ValueError`."""
     texts = url.split(",") if isinstance(url, str) else list(url)
     found = tuple(_place(text.strip()) for text in texts if text.strip())
@@ -52,7 +52,7 @@ def places(url: str | Sequence[str]) -> tuple[Place, ...]:
     return found
 
 
-def _place(text: str) -> Place:
+def _place(text: str) -> RegistryUrl:
     """Errors never show the URL: a malformed one may have a password anywhere."""
     try:
         parts = urlsplit(text)
@@ -63,7 +63,7 @@ def _place(text: str) -> Place:
             user = None
             if parts.username is not None:
                 user = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
-            return Place(secure, parts.hostname, port, parts.path.rstrip("/"), user)
+            return RegistryUrl(secure, parts.hostname, port, parts.path.rstrip("/"), user)
     except ValueError:
         pass
     raise ValueError(
@@ -93,7 +93,7 @@ class Rest:
 
     def __init__(
         self,
-        addresses: Sequence[Place],
+        addresses: Sequence[RegistryUrl],
         authorized: str | None,
         *,
         timeout_ms: int,
@@ -142,7 +142,9 @@ class Rest:
             f"{len(self._places)} address(es), at last {met}; is the URL right, is it running?"
         )
 
-    def _request(self, place: Place, method: str, target: str, data: bytes | None) -> HttpRequest:
+    def _request(
+        self, place: RegistryUrl, method: str, target: str, data: bytes | None
+    ) -> HttpRequest:
         headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Connection": "close"}
         if data is not None:
             headers["Content-Type"] = CONTENT_TYPE
@@ -153,7 +155,7 @@ class Rest:
             place.secure, place.host, place.port, method, place.path + target, headers, data
         )
 
-    def _redacted(self, answer: HttpAnswer, place: Place) -> HttpAnswer:
+    def _redacted(self, answer: HttpAnswer, place: RegistryUrl) -> HttpAnswer:
         """An error page without our credentials, which some proxies echo."""
         authorized = self._authorized or authorization(place.user, None)
         if authorized is None or answer.status < 300:

@@ -16,7 +16,7 @@ from barnabas.server.config.keys import ConfigKey
 from barnabas.server.config.values import ConfigError, read, to_text, trim
 
 
-class Source(IntEnum):
+class ConfigSource(IntEnum):
     """Where a value comes from, as on the wire."""
 
     UNKNOWN = 0
@@ -49,7 +49,7 @@ class Synonym(NamedTuple):
 
     name: str
     value: str | None
-    source: Source
+    source: ConfigSource
 
 
 class Entry(NamedTuple):
@@ -57,7 +57,7 @@ class Entry(NamedTuple):
 
     name: str
     value: str | None
-    source: Source
+    source: ConfigSource
     type_id: int
     sensitive: bool
     read_only: bool
@@ -77,7 +77,7 @@ def _topic_entry(config: BrokerConfig, overrides: Mapping[str, str], name: str) 
     value = None if key is None else _topic_value(config, overrides, key)
     primary = definitions.TOPIC_SYNONYMS.get(name)
     inherited = () if primary is None else _broker_synonyms(config, primary[0][0])
-    return _entry(name, key, value, overrides, Source.TOPIC, inherited)
+    return _entry(name, key, value, overrides, ConfigSource.TOPIC, inherited)
 
 
 def _topic_value(config: BrokerConfig, overrides: Mapping[str, str], key: ConfigKey) -> str | None:
@@ -92,7 +92,7 @@ def _entry(
     key: ConfigKey | None,
     value: str | None,
     overrides: Mapping[str, str],
-    source: Source,
+    source: ConfigSource,
     inherited: Iterable[Synonym],
 ) -> Entry:
     """An entry for a resource whose overrides take precedence over the synonyms in `inherited`."""
@@ -103,7 +103,7 @@ def _entry(
     return Entry(
         name=name,
         value=shown,
-        source=synonyms[0].source if synonyms else Source.DEFAULT,
+        source=synonyms[0].source if synonyms else ConfigSource.DEFAULT,
         type_id=0 if key is None else TYPE_IDS[key.type],
         sensitive=sensitive,
         read_only=False,
@@ -131,7 +131,7 @@ def describe_cluster(config: BrokerConfig, names: Sequence[str] | None = None) -
         synonyms = tuple(
             synonym
             for synonym in _broker_synonyms(config, name)
-            if synonym.source is Source.DYNAMIC_DEFAULT_BROKER
+            if synonym.source is ConfigSource.DYNAMIC_DEFAULT_BROKER
         )
         entry = _broker_entry(config, name, synonyms)
         value = None if entry.sensitive else config.cluster[name]
@@ -145,7 +145,7 @@ def _broker_entry(config: BrokerConfig, name: str, synonyms: tuple[Synonym, ...]
     return Entry(
         name=name,
         value=None if sensitive else _broker_value(config, name),
-        source=synonyms[0].source if synonyms else Source.DEFAULT,
+        source=synonyms[0].source if synonyms else ConfigSource.DEFAULT,
         type_id=0 if key is None else TYPE_IDS[key.type],
         sensitive=sensitive,
         read_only=not dynamic.is_dynamic(name),
@@ -170,7 +170,7 @@ def _broker_synonyms(config: BrokerConfig, name: str) -> tuple[Synonym, ...]:
     sensitive = key is None or key.sensitive
     found = [
         Synonym(each, None if sensitive else value, source)
-        for source, level in (*_levels(config), (Source.DEFAULT, _DEFAULTS))
+        for source, level in (*_levels(config), (ConfigSource.DEFAULT, _DEFAULTS))
         for each in dynamic.synonyms(name)
         if (value := level.get(each)) is not None
     ]
@@ -209,11 +209,11 @@ def describe_group(
         if broker is not None:
             inherited = _broker_synonyms(config, broker)
         elif key is not None and key.default is not None:
-            inherited = (Synonym(name, key.default, Source.DEFAULT),)
+            inherited = (Synonym(name, key.default, ConfigSource.DEFAULT),)
         else:
             inherited = ()
         value = None if key is None else _group_value(config, overrides, key, broker)
-        entries.append(_entry(name, key, value, overrides, Source.GROUP, inherited))
+        entries.append(_entry(name, key, value, overrides, ConfigSource.GROUP, inherited))
     return entries
 
 
@@ -242,7 +242,7 @@ def describe_client_metrics(
     for name in _select(definitions.CLIENT_METRICS, overrides, names):
         key = definitions.CLIENT_METRICS.get(name)
         value = None if key is None else _read_or(key, overrides.get(name), key.default)
-        entry = _entry(name, key, value, overrides, Source.CLIENT_METRICS, ())
+        entry = _entry(name, key, value, overrides, ConfigSource.CLIENT_METRICS, ())
         entries.append(entry._replace(sensitive=False))
     return entries
 
@@ -253,7 +253,7 @@ def describe_loggers(levels: Mapping[str, str], names: Sequence[str] | None = No
         Entry(
             name=name,
             value=levels[name],
-            source=Source.DYNAMIC_BROKER_LOGGER,
+            source=ConfigSource.DYNAMIC_BROKER_LOGGER,
             type_id=0,
             sensitive=False,
             read_only=False,
@@ -289,21 +289,21 @@ def _created_entry(config: BrokerConfig, overrides: Mapping[str, str], name: str
 
 def _resolve(
     config: BrokerConfig, overrides: Mapping[str, str], name: str
-) -> tuple[str | None, Source]:
+) -> tuple[str | None, ConfigSource]:
     if name in overrides:
-        return overrides[name], Source.TOPIC
+        return overrides[name], ConfigSource.TOPIC
     for source, level in _levels(config):
         for broker_name, factor in definitions.TOPIC_SYNONYMS.get(name, ()):
             if broker_name in level:
                 text = level[broker_name]
                 return (text if factor == 1 else str(int(trim(text)) * factor)), source
     key = topics.key_of(name)
-    return (None if key is None else key.default), Source.DEFAULT
+    return (None if key is None else key.default), ConfigSource.DEFAULT
 
 
-def _levels(config: BrokerConfig) -> tuple[tuple[Source, Mapping[str, str]], ...]:
+def _levels(config: BrokerConfig) -> tuple[tuple[ConfigSource, Mapping[str, str]], ...]:
     return (
-        (Source.DYNAMIC_BROKER, config.broker),
-        (Source.DYNAMIC_DEFAULT_BROKER, config.cluster),
-        (Source.STATIC_BROKER, config.static),
+        (ConfigSource.DYNAMIC_BROKER, config.broker),
+        (ConfigSource.DYNAMIC_DEFAULT_BROKER, config.cluster),
+        (ConfigSource.STATIC_BROKER, config.static),
     )

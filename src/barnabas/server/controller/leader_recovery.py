@@ -25,6 +25,7 @@ from barnabas.server.metadata.controller.log_comparison import (
 from barnabas.server.metadata.image.partition import NO_LEADER
 from barnabas.server.scheduling.signal import Signal
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.partitions import TopicIdPartition
 
 if TYPE_CHECKING:
     from barnabas.ports import Timer
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.controller")
 
-Key = tuple[bytes, int]
 
 PARTITIONS_PER_DECISION: Final = 500
 #: How long an unclean election by command waits for the reports of running brokers.
@@ -69,14 +69,14 @@ class LeaderRecovery:
         self._settings = settings
         self._sessions = sessions
         self._holds_unclean = holds_unclean
-        self._reports: dict[Key, dict[int, _Report]] = {}
+        self._reports: dict[TopicIdPartition, dict[int, _Report]] = {}
         #: For each partition that waits, the brokers that it waits for.
-        self.awaited: dict[Key, tuple[int, ...]] = {}
+        self.awaited: dict[TopicIdPartition, tuple[int, ...]] = {}
         #: ISRs at activation, kept until a leader with a heartbeat to this controller takes over.
-        self._first_isrs: dict[Key, tuple[int, ...]] = {}
+        self._first_isrs: dict[TopicIdPartition, tuple[int, ...]] = {}
         #: Broker epochs at activation, kept until each broker's first heartbeat.
         self._unheard: dict[int, int] = {}
-        self._due: dict[Key, None] = {}
+        self._due: dict[TopicIdPartition, None] = {}
         self._electing = False
         self._timer: Timer | None = None
         self._timer_ms = 0
@@ -152,7 +152,9 @@ class LeaderRecovery:
         partition = image.topics.by_id[topic_id].partitions[index]
         return self._compare(image, (topic_id, index), partition).force()
 
-    def _compare(self, image: MetadataImage, key: Key, partition: Partition) -> Comparison:
+    def _compare(
+        self, image: MetadataImage, key: TopicIdPartition, partition: Partition
+    ) -> Comparison:
         brokers = image.cluster.brokers
         ends = {
             broker_id: report.end
@@ -166,7 +168,7 @@ class LeaderRecovery:
         witnesses = first if all(r in self._unheard for r in first) else ()
         return Comparison(image, partition, ends, witnesses)
 
-    def _consider(self, keys: Iterable[Key]) -> None:
+    def _consider(self, keys: Iterable[TopicIdPartition]) -> None:
         self._due.update(dict.fromkeys(keys))
         if self._due and not self._electing:
             self._electing = True
@@ -214,7 +216,7 @@ class LeaderRecovery:
                     choices.append(choice)
         return Decision(records, choices, atomic=False)
 
-    def _choose(self, image: MetadataImage, key: Key, partition: Partition) -> Choice:
+    def _choose(self, image: MetadataImage, key: TopicIdPartition, partition: Partition) -> Choice:
         node, topic = self._node, image.topics.by_id[key[0]]
         now_ms = node.clock.monotonic_ms()
         waited_ms = now_ms - max(report.at_ms for report in self._reports[key].values())
@@ -256,6 +258,6 @@ class LeaderRecovery:
         self._timer, self._timer_ms = clock.call_later(at_ms - clock.monotonic_ms(), wake), at_ms
 
 
-def _partition(image: MetadataImage, key: Key) -> Partition | None:
+def _partition(image: MetadataImage, key: TopicIdPartition) -> Partition | None:
     topic = image.topics.by_id.get(key[0])
     return None if topic is None else topic.partitions.get(key[1])

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from barnabas.server.metadata.controller.log_comparison import LogEnd, is_compared
 from barnabas.server.metadata.image.partition import NO_LEADER
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicIdPartition
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage, Partition, Topic
 
-Key = tuple[bytes, int]
 
 #: Reports in one heartbeat: 53 KB, and a tagged field may have 128 KiB.
 PER_HEARTBEAT: Final = 1_000
@@ -49,8 +49,8 @@ class LogEndReports:
         self._open_replica = open_replica
         self._on_ready = on_ready
         self._incomplete: Container[tuple[str, int]] | None = None
-        self._due: dict[Key, None] = {}
-        self._ready: dict[Key, LogEnd] = {}
+        self._due: dict[TopicIdPartition, None] = {}
+        self._ready: dict[TopicIdPartition, LogEnd] = {}
         self._measuring = False
 
     def start(self, incomplete: Container[tuple[str, int]]) -> None:

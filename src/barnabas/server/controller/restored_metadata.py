@@ -19,7 +19,7 @@ from barnabas.server.controller.seen_metadata import (
     shows_copies,
 )
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition, decode_partition_metadata, read_file
+from barnabas.server.log.checkpoints import decode_partition_metadata, read_file
 from barnabas.server.log.directory import BadDirectory
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.metadata.controller.restored import Floors
@@ -27,6 +27,7 @@ from barnabas.server.scheduling.signal import Signal
 from barnabas.server.storage.folders import Fate, Folder, fate_of, pending_deletions
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import Seen, generation
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext

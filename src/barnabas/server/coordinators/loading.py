@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from barnabas.ports import Buffer, Clock, Executor
     from barnabas.server.coordinators.core.effects import Shard
     from barnabas.server.datapath.replicas.partition import HostedPartition
-    from barnabas.server.scheduling.scheduler import Job
+    from barnabas.server.scheduling.scheduler import SlicedJob
 
 log = logging.getLogger("barnabas.server")
 
@@ -53,7 +53,7 @@ class DamagedAt(LogDamaged):
 
 
 async def load_shard(
-    hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: Job
+    hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: SlicedJob
 ) -> int:
     """Replay everything in the partition; the number of records.
 
@@ -67,7 +67,12 @@ class _Load:
     """One load. It runs in the time slices of its job."""
 
     def __init__(
-        self, hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: Job
+        self,
+        hosted: HostedPartition,
+        shard: Shard,
+        types: RecordTypes,
+        ports: LoadPorts,
+        job: SlicedJob,
     ) -> None:
         self._hosted = hosted
         self._topic = str(hosted.topic)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from barnabas.records.control import EndMarker, build_marker
 from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.replicas.append import append_own
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 
-Place: TypeAlias = tuple[str, int]
-"""Topic and partition."""
 
 #: Markers written between two clock checks: a few milliseconds, as for a Produce to as many partitions.
 AT_ONCE: Final = 128
@@ -64,10 +63,10 @@ class Sender(Enum):
 class AppendedMarkers(NamedTuple):
     """Markers on their way to be committed."""
 
-    results: dict[Place, ErrorCode]
-    waiting: list[tuple[Place, _Committed]]
+    results: dict[TopicPartition, ErrorCode]
+    waiting: list[tuple[TopicPartition, _Committed]]
 
-    async def committed(self) -> dict[Place, ErrorCode]:
+    async def committed(self) -> dict[TopicPartition, ErrorCode]:
         """The final result of each partition."""
         for place, waiter in self.waiting:
             self.results[place] = await waiter.future
@@ -85,7 +84,9 @@ class MarkerWriter:
         node: NodeContext,
         partitions: Partitions,
         limit: ProducerStateLimit,
-        send: Callable[[int, Marker, Sequence[Place]], Awaitable[dict[Place, ErrorCode]]],
+        send: Callable[
+            [int, Marker, Sequence[TopicPartition]], Awaitable[dict[TopicPartition, ErrorCode]]
+        ],
         on_offsets_marker: Callable[[int, Marker], None],
     ) -> None:
         self._node = node
@@ -94,10 +95,12 @@ class MarkerWriter:
         self._send = send
         self._on_offsets_marker = on_offsets_marker
 
-    async def deliver(self, marker: Marker, places: Collection[Place]) -> dict[Place, ErrorCode]:
+    async def deliver(
+        self, marker: Marker, places: Collection[TopicPartition]
+    ) -> dict[TopicPartition, ErrorCode]:
         """Try once to commit a marker in each partition, local or remote. Returns the errors of
         `write`, and NETWORK_EXCEPTION."""
-        by_leader: dict[int, list[Place]] = {}
+        by_leader: dict[int, list[TopicPartition]] = {}
         async for place in self._node.slices.each(places):
             partition = self._node.image.topics.partition(*place)
             # A partition without a leader gets its error from this node.
@@ -121,9 +124,9 @@ class MarkerWriter:
     async def write(
         self,
         marker: Marker,
-        places: Collection[Place],
+        places: Collection[TopicPartition],
         sender: Sender = Sender.OWN_COORDINATOR,
-    ) -> dict[Place, ErrorCode]:
+    ) -> dict[TopicPartition, ErrorCode]:
         """Append a marker to each partition, a few in each turn of the loop, and wait until all are
         committed.
 
@@ -133,11 +136,11 @@ class MarkerWriter:
         return await (await self.append(marker, places, sender)).committed()
 
     async def append(
-        self, marker: Marker, places: Collection[Place], sender: Sender
+        self, marker: Marker, places: Collection[TopicPartition], sender: Sender
     ) -> AppendedMarkers:
         """The first half of `write`."""
-        results: dict[Place, ErrorCode] = {}
-        waiting: list[tuple[Place, _Committed]] = []
+        results: dict[TopicPartition, ErrorCode] = {}
+        waiting: list[tuple[TopicPartition, _Committed]] = []
         end = EndMarker(marker.commit, marker.coordinator_epoch)
         batch = build_marker(
             marker.producer_id, marker.producer_epoch, end, self._node.checked_clock.wall_ms()

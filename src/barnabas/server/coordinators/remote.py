@@ -26,9 +26,10 @@ from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersRes
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
-    from barnabas.server.coordinators.markers import Marker, Place
+    from barnabas.server.coordinators.markers import Marker
     from barnabas.server.internode import Peer
     from barnabas.server.replicas.peers import BrokerPeers
+    from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
 Errors = dict[tuple[str, int], ErrorCode]
@@ -62,7 +63,9 @@ class _Batcher(Generic[T]):
         self._send = send
         self._queues: dict[int, list[_Entry[T]]] = {}
 
-    async def ask(self, broker_id: int, key: Hashable, item: T, places: Sequence[Place]) -> Errors:
+    async def ask(
+        self, broker_id: int, key: Hashable, item: T, places: Sequence[TopicPartition]
+    ) -> Errors:
         """An error for each of `places`; NETWORK_EXCEPTION where the broker gave no answer."""
         entry = _Entry(key, item, places, asyncio.get_running_loop().create_future())
         if broker_id not in self._queues:
@@ -114,7 +117,9 @@ class RemoteTransactions:
         self._markers = _Batcher(node, peers, "txn-marker-sender", _send_markers)
         self._additions = _Batcher(node, peers, "add-partitions-manager", _send_additions)
 
-    async def write_markers(self, leader: int, marker: Marker, places: Sequence[Place]) -> Errors:
+    async def write_markers(
+        self, leader: int, marker: Marker, places: Sequence[TopicPartition]
+    ) -> Errors:
         """Have `leader` write and commit a marker in each of `places`."""
         topics: dict[str, list[int]] = {}
         for topic, index in places:

@@ -24,10 +24,10 @@ from barnabas.wire.errors import ErrorCode
 if TYPE_CHECKING:
     from barnabas.server.config.broker import BrokerConfig
     from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-    from barnabas.server.coordinators.markers import Place
     from barnabas.server.coordinators.parts import CoordinatorParts
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.metadata.image import MetadataImage
+    from barnabas.wire.partitions import TopicPartition
 
 log = logging.getLogger("barnabas.server")
 
@@ -150,7 +150,7 @@ class TransactionCoordinator:
             runtime.epoch(number),
             order.transaction_version,
         )
-        left: tuple[Place, ...] = order.partitions
+        left: tuple[TopicPartition, ...] = order.partitions
         failures = 0
         while left := tuple(place for place in left if self._exists(place)):
             results = await self._markers.deliver(marker, left)
@@ -171,7 +171,7 @@ class TransactionCoordinator:
         if runtime.shard(number) is shard:
             runtime.act(number, lambda shard, now: shard.markers_written(order, now))
 
-    def _exists(self, place: Place) -> bool:
+    def _exists(self, place: TopicPartition) -> bool:
         """A partition that is deleted needs no marker."""
         return self._node.image.topics.partition(*place) is not None
 

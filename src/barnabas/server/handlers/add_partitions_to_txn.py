@@ -30,8 +30,8 @@ from barnabas.wire.messages.add_partitions_to_txn_response import (
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.coordinators.transactions.transaction import Place
     from barnabas.server.datapath.network.request import Request
+    from barnabas.wire.partitions import TopicPartition
 
 FENCED_FROM: Final = 2
 BROKERS_FROM: Final = 4
@@ -75,7 +75,7 @@ async def _add(
     ):
         denied = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         return await _result(broker, transaction, {}, denied)
-    refused: dict[Place, ErrorCode] = {}
+    refused: dict[TopicPartition, ErrorCode] = {}
     async for topic in broker.slices.each(transaction.topics):
         name = topic.name
         async for partition in broker.slices.each(topic.partitions):
@@ -101,7 +101,7 @@ async def _add(
 async def _result(
     broker: Broker,
     transaction: AddPartitionsToTxnTransaction,
-    errors: Mapping[Place, ErrorCode],
+    errors: Mapping[TopicPartition, ErrorCode],
     other: ErrorCode,
 ) -> AddPartitionsToTxnResult:
     """The result for each partition: its entry in `errors`, or else `other`."""

@@ -25,7 +25,7 @@ from barnabas.wire.uuids import ZERO
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Request
-    from barnabas.server.share.sessions import TopicPartition
+    from barnabas.wire.partitions import TopicIdPartition
 
 
 async def handle(
@@ -43,8 +43,8 @@ async def _alter(
     broker: Broker, request: Request, message: AlterShareGroupOffsetsRequest
 ) -> list[AlterShareGroupOffsetsResponseTopic]:
     topics = []
-    starts: dict[TopicPartition, int] = {}
-    pending: dict[TopicPartition, AlterShareGroupOffsetsResponsePartition] = {}
+    starts: dict[TopicIdPartition, int] = {}
+    pending: dict[TopicIdPartition, AlterShareGroupOffsetsResponsePartition] = {}
     async for wanted in broker.slices.each(message.topics):
         allowed = broker.allowed.topic(request, Operation.READ, wanted.topic_name)
         topic = broker.image.topics.by_name.get(wanted.topic_name) if allowed else None

@@ -28,10 +28,10 @@ from barnabas.wire.private_tags import REMOTE_SIZE, encode_tag, find_tag
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Request
-    from barnabas.server.log.checkpoints import TopicPartition
     from barnabas.server.log.directory import LogDirectory
     from barnabas.server.log.usage import DirectoryUsage
     from barnabas.server.replicas.directory_moves import Move
+    from barnabas.wire.partitions import TopicPartition
 
 #: Reading a partition's file sizes costs as much as this many elements, and takes a thread from logs.
 DISK_ELEMENTS: Final = 32

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.groups.state import GroupsState
     from barnabas.server.datapath.network.request import Request
-    from barnabas.server.share.sessions import TopicPartition
+    from barnabas.wire.partitions import TopicIdPartition
 
 LAG_FROM: Final = 1
 
@@ -69,7 +69,7 @@ async def _describe(
     else:
         named = [(each.topic_name, each.partitions) for each in wanted.topics]
     topics = []
-    results: dict[TopicPartition, DescribeShareGroupOffsetsResponsePartition] = {}
+    results: dict[TopicIdPartition, DescribeShareGroupOffsetsResponsePartition] = {}
     async for name, indexes in broker.slices.each(named):
         allowed = broker.allowed.topic(request, Operation.DESCRIBE, name)
         error = ErrorCode.NONE if allowed else ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -94,7 +94,7 @@ def _initialized(state: GroupsState, group_id: str) -> Assignment:
 async def _fill(
     broker: Broker,
     group_id: str,
-    results: dict[TopicPartition, DescribeShareGroupOffsetsResponsePartition],
+    results: dict[TopicIdPartition, DescribeShareGroupOffsetsResponsePartition],
     *,
     with_lag: bool,
 ) -> None:

@@ -27,13 +27,13 @@ from barnabas.wire.messages.elect_leaders_response import (
     PartitionResult,
     ReplicaElectionResult,
 )
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Request
 
-Place: TypeAlias = tuple[str, int]
-Results: TypeAlias = dict[Place, PartitionResult]
+Results: TypeAlias = dict[TopicPartition, PartitionResult]
 
 
 async def handle(
@@ -60,7 +60,7 @@ async def handle(
         except KafkaError as error:
             return _refused(request, message, error)
 
-    def decide(places: Sequence[Place], image: MetadataImage) -> Decision[Results]:
+    def decide(places: Sequence[TopicPartition], image: MetadataImage) -> Decision[Results]:
         part = ElectLeadersRequest(
             message.election_type, [TopicPartitions(name, [number]) for name, number in places]
         )

@@ -21,7 +21,7 @@ from barnabas.server.handlers.common.share_delivery import (
 )
 from barnabas.server.requests.limits import FETCH_CROWDED_BYTES, FETCH_FIRST_BYTES, FETCH_GROWTH
 from barnabas.server.share.leader import ShareLeader
-from barnabas.server.share.sessions import CLOSE, OPEN, ShareSession, TopicPartition
+from barnabas.server.share.sessions import CLOSE, OPEN, ShareSession
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.share_fetch_request import ShareFetchRequest
 from barnabas.wire.messages.share_fetch_response import (
@@ -32,6 +32,7 @@ from barnabas.wire.messages.share_fetch_response import (
     ShareFetchableTopicResponse,
     ShareFetchResponse,
 )
+from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import encode_tag, find_tag
 from barnabas.wire.share_tags import HELD_BACK, QUEUE_FACTS, SUSPECT, WORKER, HeldBack
 
@@ -129,7 +130,7 @@ class _Fetch:
         request: Request,
         message: ShareFetchRequest,
         session: ShareSession,
-        results: dict[TopicPartition, PartitionData],
+        results: dict[TopicIdPartition, PartitionData],
     ) -> None:
         self._broker = broker
         self._request = request
@@ -237,7 +238,7 @@ class _Fetch:
         first = session.turn % max(1, len(found))
         return found[first:] + found[:first]
 
-    async def _bind(self, topic: str, name: TopicPartition) -> ShareLeader | None:
+    async def _bind(self, topic: str, name: TopicIdPartition) -> ShareLeader | None:
         hosted = await self._broker.partitions.open(topic, name[1])
         if isinstance(hosted, ErrorCode):
             raise KafkaError(hosted)
@@ -248,7 +249,7 @@ class _Fetch:
             return None
         return session.partitions[name] or self._broker.shares.sessions.bind(session, hosted)
 
-    def _fail(self, name: TopicPartition, error: KafkaError) -> None:
+    def _fail(self, name: TopicIdPartition, error: KafkaError) -> None:
         result = self._results.setdefault(name, PartitionData(name[1]))
         result.error_code, result.error_message = error.code, error.message
         self._failed = True

@@ -36,10 +36,10 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.coordinators.core.effects import Effects, Now
     from barnabas.server.coordinators.groups.shard import GroupShard
-    from barnabas.server.coordinators.markers import Place
     from barnabas.server.coordinators.response_handles import FutureHandle
     from barnabas.server.datapath.network.request import Request
     from barnabas.server.datapath.state.producer_entry import Verification
+    from barnabas.wire.partitions import TopicPartition
 
 LOADING_FROM: Final = 2
 ABORTABLE_FROM: Final = 4
@@ -105,7 +105,7 @@ async def _commit_in_parts(
     broker: Broker,
     request: Request,
     message: TxnOffsetCommitRequest,
-    place: Place,
+    place: TopicPartition,
     guard: Verification | None,
 ) -> TxnOffsetCommitResponse:
     """Commit in chunks, so that a large request does not block others.
@@ -145,7 +145,7 @@ async def _commit_in_parts(
 
 
 async def _verify(
-    broker: Broker, request: Request, message: TxnOffsetCommitRequest, place: Place
+    broker: Broker, request: Request, message: TxnOffsetCommitRequest, place: TopicPartition
 ) -> Verification | None:
     """Verify the transaction with its coordinator, and return the guard for the append."""
     adds = request.api_version >= ADDS_FROM

@@ -23,13 +23,13 @@ from barnabas.wire.messages.write_txn_markers_response import (
     WritableTxnMarkerTopicResult,
     WriteTxnMarkersResponse,
 )
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.coordinators.markers import Place
     from barnabas.server.datapath.network.request import Request
 
-Errors: TypeAlias = dict["Place", ErrorCode]
+Errors: TypeAlias = dict[TopicPartition, ErrorCode]
 
 
 async def handle(

@@ -31,7 +31,7 @@ LONG_GAP_MS: Final = 86_400_000
 START_HOLD_MS: Final = 3_600_000
 
 
-class Reading(NamedTuple):
+class ClockReading(NamedTuple):
     """What one node's clocks show at one moment."""
 
     wall_ms: int
@@ -89,7 +89,7 @@ class CheckedClock:
                 duration(hold_ms),
             )
 
-    def read(self) -> Reading:
+    def read(self) -> ClockReading:
         """Read this node's clocks, and detect a jump."""
         wall_ms, now_ms = self._clock.wall_ms(), self._clock.monotonic_ms()
         before_ms, self._offset_ms = self._offset_ms, wall_ms - now_ms
@@ -99,7 +99,7 @@ class CheckedClock:
         if self._former:
             self._former = [each for each in self._former if each.until_ms > now_ms]
         earliest_ms = min((each.offset_ms for each in self._former), default=self._offset_ms)
-        return Reading(wall_ms, now_ms + min(earliest_ms, self._offset_ms))
+        return ClockReading(wall_ms, now_ms + min(earliest_ms, self._offset_ms))
 
     def deletion_ms(self) -> int:
         """Whatever expires at or before this time may be deleted."""
@@ -128,7 +128,7 @@ class CheckedClock:
         """Record that other nodes exist whose clocks have not been read yet."""
         self.compared = False
 
-    def peer_read(self, node_id: int, reading: Reading) -> None:
+    def peer_read(self, node_id: int, reading: ClockReading) -> None:
         """Another node's clocks, as they are now."""
         now_ms = self.read().wall_ms - self._offset_ms
         self._peers[node_id] = reading.steady_ms - now_ms

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.directory import LogDirectory
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log

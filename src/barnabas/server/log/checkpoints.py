@@ -9,12 +9,11 @@ from barnabas.ports import Disk, File
 from barnabas.server.log import names
 from barnabas.server.log.errors import LogDamaged
 from barnabas.wire import uuids
+from barnabas.wire.partitions import TopicPartition
 
 VERSION: Final = "0"
 MAX_CHECKPOINT_BYTES: Final = 64 << 20
 """About half a million partitions; a longer file is damage, not data."""
-
-TopicPartition = tuple[str, int]
 
 
 def read_file(disk: Disk, path: str, limit: int = MAX_CHECKPOINT_BYTES) -> bytes | None:

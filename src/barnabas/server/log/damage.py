@@ -54,7 +54,7 @@ class Damage(NamedTuple):
         return f"{self.reason} in {names.offset_name(self.base)}{names.LOG} ({lost})"
 
 
-class Batch(NamedTuple):
+class IntactBatch(NamedTuple):
     """A batch whose checksum is right."""
 
     base: int
@@ -104,9 +104,9 @@ class SegmentCheck:
         self.damage: list[Damage] = []
         self.done = False
 
-    def step(self) -> list[Batch]:
+    def step(self) -> list[IntactBatch]:
         """The next good batches, about `STEP_BYTES` of them. Blocks. Raises `OSError`."""
-        found: list[Batch] = []
+        found: list[IntactBatch] = []
         if self._entries is None:
             index = read_file(self._disk, self._index_path, MAX_INDEX_BYTES) or b""
             whole = len(index) - len(index) % offset_index.WIDTH
@@ -135,7 +135,7 @@ class SegmentCheck:
             self._finish(MISSING if end < self._size or self._lacks_tail else None)
         return found
 
-    def step_or_give_up(self) -> list[Batch]:
+    def step_or_give_up(self) -> list[IntactBatch]:
         """`step`, but if the device fails a read, the rest of the segment counts as damaged."""
         place = self._position, self._next_offset, list(self.damage)
         try:
@@ -153,12 +153,12 @@ class SegmentCheck:
             self.step()
         return self.damage
 
-    def _is_foreign(self, batch: Batch) -> bool:
+    def _is_foreign(self, batch: IntactBatch) -> bool:
         """Whether a valid first batch is not the one that the segment had."""
         known = self._segment.fingerprint if batch.base == self._base else 0
         return bool(known) and read_fingerprint(self._disk, self._segment) not in (0, known)
 
-    def _take(self, blocks: Blocks, end: int) -> Batch | None:
+    def _take(self, blocks: Blocks, end: int) -> IntactBatch | None:
         position = self._position
         valid = valid_batch(blocks, position, end)
         if valid is None:
@@ -167,7 +167,7 @@ class SegmentCheck:
         if base < self._next_offset or last >= self._limit:
             return None
         at = blocks.find(position, size)
-        batch = Batch(base, last, blocks.view[at : at + size])
+        batch = IntactBatch(base, last, blocks.view[at : at + size])
         unusual = base > self._next_offset or epoch != self._epoch
         if unusual and not self._fits(blocks, batch, epoch, position + size, end):
             return None
@@ -183,7 +183,7 @@ class SegmentCheck:
         self._position, self._next_offset, self._epoch = position + size, last + 1, epoch
         return batch
 
-    def _fits(self, blocks: Blocks, batch: Batch, epoch: int, behind: int, end: int) -> bool:
+    def _fits(self, blocks: Blocks, batch: IntactBatch, epoch: int, behind: int, end: int) -> bool:
         """Whether a jump in offsets or epochs agrees with the next batch, or is a flipped bit."""
         following = None
         if behind + _UNCHECKED.size <= end:

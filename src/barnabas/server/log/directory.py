@@ -9,17 +9,12 @@ from typing import Final, NamedTuple
 from barnabas.ports import Disk
 from barnabas.server.datapath.log.volume import Volume
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import (
-    TopicPartition,
-    decode_offsets,
-    encode_offsets,
-    read_file,
-    replace_file,
-)
+from barnabas.server.log.checkpoints import decode_offsets, encode_offsets, read_file, replace_file
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.journal_restore import restore
 from barnabas.server.log.log_starts import decode_log_starts, encode_log_starts
 from barnabas.wire import uuids
+from barnabas.wire.partitions import TopicPartition
 
 logger = logging.getLogger("barnabas.server")
 

@@ -13,8 +13,9 @@ from binascii import crc32
 from collections.abc import Mapping
 from typing import Final
 
-from barnabas.server.log.checkpoints import TopicPartition, decode_offsets, encode_offsets
+from barnabas.server.log.checkpoints import decode_offsets, encode_offsets
 from barnabas.server.log.errors import LogDamaged
+from barnabas.wire.partitions import TopicPartition
 
 _ENTRY: Final = re.compile(r"^([\w.-]+) (\d{1,10}) (\d{1,19})$", re.ASCII | re.MULTILINE)
 _COPY: Final = re.compile(r"#([\w.-]{1,249}):(\d{1,10}) (\d{1,10}) (\d{1,19})", re.ASCII)

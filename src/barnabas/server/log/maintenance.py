@@ -14,7 +14,6 @@ from barnabas.ports import Timer
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.flush import Flush, settle_together
 from barnabas.server.log.journal_restore import remove_journal
@@ -22,6 +21,7 @@ from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.manifest_writer import ManifestWriter
 from barnabas.server.log.retention import Deletion, delete_old_segments
+from barnabas.wire.partitions import TopicPartition
 
 logger = logging.getLogger("barnabas.server")
 

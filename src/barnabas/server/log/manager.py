@@ -19,7 +19,6 @@ from barnabas.server.datapath.log.writer import LogWriter, Schedule
 from barnabas.server.log import names
 from barnabas.server.log.checked_clock import CheckedClock
 from barnabas.server.log.checkpoint_writer import CheckpointWriter
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.creation import new_log, try_partitions
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.errors import Exhausted, LogDamaged, NotCreated, ReadFailed, StorageError
@@ -30,6 +29,7 @@ from barnabas.server.log.shortage import Shortages, lacking
 from barnabas.server.log.tier_state import RemotePart
 from barnabas.server.log.truncation import end_below, restart_at, truncate_to
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 logger = logging.getLogger("barnabas.server")
 

@@ -16,7 +16,7 @@ from barnabas.server.datapath.state.producers import ProducerStates
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import sync_path
 from barnabas.server.log.cleaning.plan import CleanedGroup
-from barnabas.server.log.damage import Batch
+from barnabas.server.log.damage import IntactBatch
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.producer_log import read_snapshot, track_batch
 from barnabas.server.log.scan import Scan, headers
@@ -44,7 +44,7 @@ class Replacement:
         self.producers = producers
         self.size = 0
 
-    def append(self, batches: Sequence[Batch]) -> None:
+    def append(self, batches: Sequence[IntactBatch]) -> None:
         """Append batches to the replacement."""
         self.size += self._write(names.LOG, [batch.data for batch in batches], self.size)
 

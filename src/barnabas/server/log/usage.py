@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from barnabas.ports import Disk
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 
 class DirectoryUsage(NamedTuple):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.ports import Clock, StreamProtocol
 from barnabas.ports import Listener as Socket
 from barnabas.server.datapath.network.connection import Connection
-from barnabas.server.datapath.network.request import API_VERSIONS, Entry
+from barnabas.server.datapath.network.request import API_VERSIONS, ApiRoute
 from barnabas.server.network.connection_rate import ConnectionRateLimiter
 from barnabas.server.requests.limits import HEADER_CACHE_BYTES, SCRATCH_BYTES
 from barnabas.server.scheduling.scheduler import Scheduler
@@ -42,8 +42,8 @@ class ListenerContext:
     def __init__(
         self,
         name: str,
-        table: dict[tuple[int, int], Entry],
-        unsupported_api_versions: Entry,
+        table: dict[tuple[int, int], ApiRoute],
+        unsupported_api_versions: ApiRoute,
         *,
         controller: bool,
         principal: Principal,
@@ -118,7 +118,7 @@ class ListenerContext:
         self._limits.leave(self.name, connection.peer[0])
         self._acceptance.left(connection)
 
-    def unknown(self, api_key: int, api_version: int) -> Entry:
+    def unknown(self, api_key: int, api_version: int) -> ApiRoute:
         """ApiVersions of any version is answered; everything else closes the connection."""
         if api_key == API_VERSIONS:
             return self._unsupported_api_versions

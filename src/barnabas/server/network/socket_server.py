@@ -22,7 +22,7 @@ from barnabas.wire.addresses import is_loopback
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.datapath.network.memory_budget import MemoryBudget
-    from barnabas.server.datapath.network.request import Entry
+    from barnabas.server.datapath.network.request import ApiRoute
     from barnabas.server.datapath.network.request_times import RequestRecorder
     from barnabas.server.internode import Connector
     from barnabas.server.requests.authorization import Authorization
@@ -34,7 +34,7 @@ log = logging.getLogger("barnabas.server")
 class Tables(Protocol):
     """Builds the dispatch table of a listener."""
 
-    def __call__(self, *, controller: bool, inter_broker: bool) -> dict[tuple[int, int], Entry]:
+    def __call__(self, *, controller: bool, inter_broker: bool) -> dict[tuple[int, int], ApiRoute]:
         """The entries by API key and version."""
 
 
@@ -57,7 +57,7 @@ class SocketServer:
         connector: Connector,
         controls: RequestControls,
         tables: Tables,
-        unsupported_api_versions: Entry,
+        unsupported_api_versions: ApiRoute,
         max_connections: int | None,
     ) -> None:
         self.opened: list[ListenerContext] = []

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from barnabas.ports import Clock
-    from barnabas.server.log.checkpoints import TopicPartition
+    from barnabas.wire.partitions import TopicPartition
 
 log = logging.getLogger("barnabas.server")
 

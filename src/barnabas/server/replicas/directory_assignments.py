@@ -14,7 +14,7 @@ from typing import Final
 
 from barnabas.server.controller.topics import made_when_used
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition, decode_partition_metadata, read_file
+from barnabas.server.log.checkpoints import decode_partition_metadata, read_file
 from barnabas.server.log.directory import BadDirectory, LogDirectory, Unformatted
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.manager import LogManager
@@ -25,6 +25,7 @@ from barnabas.server.metadata.image.partition import (
     DIRECTORY_MIGRATING,
     DIRECTORY_UNASSIGNED,
 )
+from barnabas.wire.partitions import TopicPartition
 
 log = logging.getLogger("barnabas.server")
 

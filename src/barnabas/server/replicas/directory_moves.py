@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.log.volume import Volume
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.log.directory import LogDirectory
-    from barnabas.server.replicas.replica_manager import Key, ReplicaManager
+    from barnabas.server.replicas.replica_manager import ReplicaManager
+    from barnabas.wire.partitions import TopicPartition
 
 log = logging.getLogger("barnabas.server")
 
@@ -38,7 +39,9 @@ RETRY_MS: Final = 1_000
 class Move:
     """A replica on its way to `target`, whose `-future` directory is `path`."""
 
-    def __init__(self, key: Key, topic_id: bytes, target: LogDirectory, path: str) -> None:
+    def __init__(
+        self, key: TopicPartition, topic_id: bytes, target: LogDirectory, path: str
+    ) -> None:
         self.key = key
         self.topic_id = topic_id
         self.target = target
@@ -58,7 +61,7 @@ class DirectoryMoves:
         self._channel = channel
         self._replicas = replicas
         self._logs = replicas.logs
-        self.moves: dict[Key, Move] = {}
+        self.moves: dict[TopicPartition, Move] = {}
         self._current: Move | None = None
         self._working = False
 
@@ -73,7 +76,7 @@ class DirectoryMoves:
                     home.futures.remove(path)
                     self._logs.remove_later(home, path, 0)
 
-    async def request(self, key: Key, path: str) -> ErrorCode:
+    async def request(self, key: TopicPartition, path: str) -> ErrorCode:
         """Move a replica to the log directory `path`. Naming its own directory cancels a move."""
         logs = self._logs
         name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)

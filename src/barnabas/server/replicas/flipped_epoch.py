@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import CRC_OFFSET, read_header
 from barnabas.server.datapath.log.access import Work
-from barnabas.server.log.damage import Batch, SegmentCheck
+from barnabas.server.log.damage import IntactBatch, SegmentCheck
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.replicas.peer_reader import PeerReader
 
@@ -56,11 +56,11 @@ async def find_flipped_epoch(
     return start if log.replaced == replaced and log.access.allows(Work.SCRUB) else None
 
 
-def _epoch(batch: Batch) -> int:
+def _epoch(batch: IntactBatch) -> int:
     return read_header(batch.data).leader_epoch
 
 
-async def _are_copied(reader: PeerReader, own: list[Batch]) -> bool:
+async def _are_copied(reader: PeerReader, own: list[IntactBatch]) -> bool:
     """Whether other replicas have these batches, whatever their epochs."""
     while own:
         copied = await reader.read(own[0].base, own[-1].last + 1)

@@ -13,7 +13,7 @@ from barnabas.client.errors import ClientError
 from barnabas.records.batch import crc_valid, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.server.datapath.replicas.fetch_sessions import DEBUG_CONSUMER, REPLICA_STATE_FROM
-from barnabas.server.log.damage import Batch
+from barnabas.server.log.damage import IntactBatch
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_request import (
     FetchPartition,
@@ -36,7 +36,7 @@ _LACKS: Final = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.OFFSET_OUT_OF_RANGE)
 class Copied(NamedTuple):
     """All that the partition has from the offset asked for up to `end`."""
 
-    batches: list[Batch]
+    batches: list[IntactBatch]
     end: int
     source: int
 
@@ -83,7 +83,7 @@ class PeerReader:
         agreed = gaps and len(gaps) == len(self._others)
         return min(gaps, key=lambda c: c.batches[0].base if c.batches else stop) if agreed else None
 
-    async def _fetch(self, broker_id: int, offset: int) -> list[Batch]:
+    async def _fetch(self, broker_id: int, offset: int) -> list[IntactBatch]:
         log = self._log
         topic = self._node.image.topics.by_name.get(log.topic)
         if topic is None:
@@ -119,10 +119,10 @@ class PeerReader:
         ends = (each.end for each in log.damage if each.start <= offset < each.end)
         return log.epochs.epoch_for_offset(max(ends, default=offset))
 
-    def _verified(self, view: memoryview, offset: int) -> list[Batch]:
+    def _verified(self, view: memoryview, offset: int) -> list[IntactBatch]:
         """The batches up to the first that is bad, or that follows a gap without compaction."""
         log = self._log
-        found: list[Batch] = []
+        found: list[IntactBatch] = []
         try:
             for position, header in iter_batches(view):
                 base, last, size = header.base_offset, header.last_offset, header.size
@@ -137,7 +137,7 @@ class PeerReader:
                     or not crc_valid(view, position, size)
                 ):
                     break
-                found.append(Batch(base, last, view[position : position + size]))
+                found.append(IntactBatch(base, last, view[position : position + size]))
                 offset = last + 1
         except CorruptRecord:
             pass  # the next replica is asked for the rest

@@ -22,7 +22,7 @@ from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
 from barnabas.server.log.cleaning.plan import CleanedGroup
 from barnabas.server.log.cleaning.swap import Swap, discard
-from barnabas.server.log.damage import MISSING, Batch, Damage, SegmentCheck
+from barnabas.server.log.damage import MISSING, Damage, IntactBatch, SegmentCheck
 from barnabas.server.log.errors import Exhausted
 from barnabas.server.log.replacement import Replacement
 from barnabas.server.log.segment import Segment, create_files
@@ -201,7 +201,7 @@ class Repair:
         self.given_up += given_up
         return limit
 
-    def _placeholder(self, start: int, stop: int) -> list[Batch]:
+    def _placeholder(self, start: int, stop: int) -> list[IntactBatch]:
         """A batch without records, as compaction leaves them, for offsets that a copy lacked.
 
         It takes consumers past the gap, and no later start mistakes the gap for new damage. Several
@@ -217,9 +217,9 @@ class Repair:
             layout.HEADER.pack(start, length, epoch, layout.MAGIC, 0, 0, delta, *[-1] * 5, 0)
         )
         layout.write_crc(data, 0, len(data))
-        return [Batch(start, stop - 1, memoryview(data))]
+        return [IntactBatch(start, stop - 1, memoryview(data))]
 
-    def _restore_epochs(self, batches: list[Batch]) -> None:
+    def _restore_epochs(self, batches: list[IntactBatch]) -> None:
         """Recovery learns of recent epochs from batches, so it misses those that began in a gap."""
         self._check()
         for batch in batches:
@@ -280,7 +280,7 @@ class Repair:
         return await asyncio.shield(task)
 
 
-def _fitting(batches: list[Batch], size: int, capacity: int) -> int:
+def _fitting(batches: list[IntactBatch], size: int, capacity: int) -> int:
     """How many of `batches` a segment of `size` bytes can take. An empty one takes one at least."""
     for count, batch in enumerate(batches):
         if size and size + len(batch.data) > capacity:
@@ -294,9 +294,9 @@ class _OwnBatches:
 
     def __init__(self, check: SegmentCheck) -> None:
         self._check = check
-        self._ready: deque[Batch] = deque()
+        self._ready: deque[IntactBatch] = deque()
 
-    def read(self, offset: int, stop: int) -> list[Batch]:
+    def read(self, offset: int, stop: int) -> list[IntactBatch]:
         """The next ones that hold offsets from `offset` up to `stop`; empty if there are none. Blocks."""
         ready = self._ready
         while True:

@@ -49,6 +49,7 @@ from barnabas.server.replicas.partition_table import Partitions
 from barnabas.server.replicas.withdrawals import Withdrawals
 from barnabas.server.storage.folders import Fate, is_damaged_id
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.log.directory import LogDirectory
@@ -57,7 +58,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-Key = tuple[str, int]
 Isr = tuple[int, ...]
 ReadRemotePart = Callable[[HostedPartition, range, int], Awaitable[RemotePart]]
 Spawn = Callable[[Coroutine[Any, Any, None]], None]
@@ -123,7 +123,7 @@ class ReplicaManager:
         """Partitions whose directories are still to be made, with topic id."""
         self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
         """Partitions whose directories are still to be renamed."""
-        self._leaving: OrderedDict[Key, Fate] = OrderedDict()
+        self._leaving: OrderedDict[TopicPartition, Fate] = OrderedDict()
         """Those whose rename has not started. A plain dict gets slow when emptied from the
         front."""
         self._renames = RENAMES
@@ -133,17 +133,17 @@ class ReplicaManager:
         """Done when no job is left; created by the first waiter."""
         self._made_after: dict[tuple[str, int], bytes] = {}
         """New partitions, with topic id, whose name is still that of a partition being retired."""
-        self._not_created: dict[Key, bytes] = {}
+        self._not_created: dict[TopicPartition, bytes] = {}
         """New partitions, with topic id, for which a resource was missing."""
         manager.on_not_created = self._create_later
-        self._unreadable: dict[Key, None] = {}
+        self._unreadable: dict[TopicPartition, None] = {}
         manager.on_unreadable = self._open_later
         #: The limit of the process on the size of a file, if it has one.
         self.max_file_bytes: int | None = None
         self._stopping = False
-        self.preferred: dict[Key, LogDirectory] = {}
+        self.preferred: dict[TopicPartition, LogDirectory] = {}
         """Where AlterReplicaLogDirs wants replicas that are not on this broker yet."""
-        self._to_open: OrderedDict[Key, None] = OrderedDict()
+        self._to_open: OrderedDict[TopicPartition, None] = OrderedDict()
         self._openers = 0
         self._spawn: Spawn | None = None
         """Set while replicated partitions are opened without being asked for."""
@@ -239,7 +239,7 @@ class ReplicaManager:
         if not many:
             await self.settled()
 
-    def own_partitions(self) -> list[tuple[Key, bytes, Partition]]:
+    def own_partitions(self) -> list[tuple[TopicPartition, bytes, Partition]]:
         """The partitions that have a replica here, with their topic ids."""
         node_id = self.config.node_id
         return [
@@ -283,12 +283,12 @@ class ReplicaManager:
             self._idle.set_result(None)
             self._idle = None
 
-    def _made(self, keys: list[Key]) -> None:
+    def _made(self, keys: list[TopicPartition]) -> None:
         for key in keys:
             self._open_soon(key)
         self._job_done()
 
-    def _create_later(self, key: Key, topic_id: bytes) -> None:
+    def _create_later(self, key: TopicPartition, topic_id: bytes) -> None:
         if not self._not_created:
             self._manager.clock.call_later(CREATE_AGAIN_MS, self._create_again)
         self._not_created[key] = topic_id
@@ -301,7 +301,7 @@ class ReplicaManager:
                 self._new.setdefault(key, topic_id)
             self._work()
 
-    def _open_later(self, key: Key) -> None:
+    def _open_later(self, key: TopicPartition) -> None:
         if self.partitions.opened(*key) is not None:
             self.partitions.drop(*key, ErrorCode.KAFKA_STORAGE_ERROR)
         partition = self._image.topics.partition(*key)
@@ -348,7 +348,7 @@ class ReplicaManager:
         """The live directory that the metadata has for this node's replica, if it has one."""
         return self._manager.directory_of(partition.directory(self.config.node_id))
 
-    def _place(self, key: Key, partition: Partition) -> LogDirectory | None:
+    def _place(self, key: TopicPartition, partition: Partition) -> LogDirectory | None:
         """Where a replica is to be made; None: wherever there are the fewest."""
         preferred = self.preferred.pop(key, None)
         return preferred if preferred and preferred.offline is None else self._assigned(partition)
@@ -538,7 +538,7 @@ class ReplicaManager:
         self._spawn = None
         self._to_open.clear()
 
-    def _open_soon(self, key: Key) -> None:
+    def _open_soon(self, key: TopicPartition) -> None:
         partition = self._image.topics.partition(*key)
         if self._spawn is None or partition is None or len(partition.replicas) < 2:
             return
@@ -719,7 +719,7 @@ class ReplicaManager:
         self._manager.stray(name, index, done)
         await future
 
-    async def clear_out(self, fates: Mapping[Key, Fate]) -> None:
+    async def clear_out(self, fates: Mapping[TopicPartition, Fate]) -> None:
         """At the start: delete or set aside the folders that are not this broker's replicas."""
         if deleted := [key for key, fate in fates.items() if fate is Fate.DELETE]:
             text = "removing what was deleted while this node was down: %s"

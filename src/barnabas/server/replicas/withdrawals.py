@@ -15,8 +15,8 @@ from barnabas.server.metadata.image.partition import DIRECTORY_LOST, NO_LEADER, 
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.partition import HostedPartition
-    from barnabas.server.log.checkpoints import TopicPartition
     from barnabas.server.log.manager import LogManager
+    from barnabas.wire.partitions import TopicPartition
 
 
 class Cause(Flag):

@@ -58,7 +58,7 @@ class Scheduler:
         self.now_ns = clock.monotonic_ns
         self._call_soon = call_soon
         self._deferred: deque[Callable[[], None]] = deque()
-        self._waiting: dict[Job, asyncio.Future[None]] = {}
+        self._waiting: dict[SlicedJob, asyncio.Future[None]] = {}
         self._running = False
         #: Calls of `soon`, and how many of them client work has yielded to.
         self._events = self._events_seen = 0
@@ -85,12 +85,12 @@ class Scheduler:
         self._start()
         return True
 
-    def job(self, priority: int, awaited: Callable[[], bool] | None = None) -> Job:
+    def job(self, priority: int, awaited: Callable[[], bool] | None = None) -> SlicedJob:
         """Start work that runs in time slices. It has priority AWAITED while `awaited()` is true."""
         self._jobs += 1
-        return Job(self, self._jobs, priority, awaited)
+        return SlicedJob(self, self._jobs, priority, awaited)
 
-    async def next_slice(self, job: Job) -> int:
+    async def next_slice(self, job: SlicedJob) -> int:
         """Wait for the job's next slice; returns when it ends (monotonic ns)."""
         self._worked_ns = self.now_ns()
         granted = self._waiting[job] = asyncio.get_running_loop().create_future()
@@ -154,7 +154,7 @@ class Scheduler:
             jobs = [job for at, job in enumerate(jobs) if priorities[at] == first]
         return self._grant(jobs)
 
-    def _grant(self, jobs: list[Job]) -> bool:
+    def _grant(self, jobs: list[SlicedJob]) -> bool:
         """Wake the oldest job. It ends before the next begins, which bounds their memory."""
         if not jobs:
             return False
@@ -164,7 +164,7 @@ class Scheduler:
         return True
 
 
-class Job:
+class SlicedJob:
     """Work that runs in time slices: `await job.next_slice()`, then work until `job.expired()`."""
 
     __slots__ = ("_awaited", "_checks", "_end_ns", "_scheduler", "number", "priority")
@@ -193,5 +193,5 @@ class Job:
         return self._checks >= MAX_CHECKS or self._scheduler.now_ns() >= self._end_ns
 
 
-def _number(job: Job) -> int:
+def _number(job: SlicedJob) -> int:
     return job.number

@@ -22,7 +22,7 @@ from heapq import merge
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from barnabas.server.scheduling.scheduler import CLIENT, Job, Scheduler
+from barnabas.server.scheduling.scheduler import CLIENT, Scheduler, SlicedJob
 from barnabas.wire.limits import SLICE
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ class TimeSlicer:
             (again if key in once else once).add(key)
         return again
 
-    def _begin(self) -> Job:
+    def _begin(self) -> SlicedJob:
         if not self._gc_relaxed:
             self._gc_relaxed = True
             self._relax_gc(True)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.client.errors import ClientError
 from barnabas.records.record import CorruptRecord
-from barnabas.registry.state import State
+from barnabas.registry.state import RegistryState
 from barnabas.server.config.own import SCHEMAS_TOPIC
 from barnabas.server.schema_validation.topic_reader import (
     EARLIEST,
@@ -46,7 +46,7 @@ class SchemaCache:
     def __init__(self, node: NodeContext, partitions: Partitions, peers: BrokerPeers) -> None:
         self._node, self._partitions, self._peers = node, partitions, peers
         self.topic = node.config.get_str(SCHEMAS_TOPIC)
-        self.state = State()
+        self.state = RegistryState()
         self.accepted: dict[object, dict[str, tuple[bytes, ...]]] = {}
         """The validator's verdicts. It is replaced whenever the state changes."""
         self.topic_exists = True
@@ -100,7 +100,7 @@ class SchemaCache:
         until_ms = clock.monotonic_ms() + WAIT_MS
         while (topic := node.image.topics.by_name.get(self.topic)) is None:
             if clock.monotonic_ms() >= until_ms:
-                self.state, self.accepted, self._history = State(), {}, None
+                self.state, self.accepted, self._history = RegistryState(), {}, None
                 self.topic_exists = False
                 return
             await clock.sleep(5 * _POLL_MS)
@@ -115,7 +115,7 @@ class SchemaCache:
             if self._offset < end:
                 self._offset = await self._fold(leader, self.state, self._offset, end)
         else:
-            state = State()
+            state = RegistryState()
             self._offset = await self._fold(leader, state, await leader.offset(EARLIEST), end)
             self.state, self.accepted = state, {}
         self._history, self._read_ms = history, clock.monotonic_ms()
@@ -131,7 +131,7 @@ class SchemaCache:
             raise KafkaError(hosted)
         return LocalLeader(hosted, self._node.executor)
 
-    async def _fold(self, leader: Leader, state: State, offset: int, end: int) -> int:
+    async def _fold(self, leader: Leader, state: RegistryState, offset: int, end: int) -> int:
         """Apply what is committed from `offset` on, and return the next offset.
 
         A new leader's high watermark may be below what its predecessor had committed, so it must
@@ -152,7 +152,7 @@ class SchemaCache:
                 raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
             await clock.sleep(_POLL_MS)
 
-    async def _apply(self, fetched: Fetched, state: State, offset: int) -> int:
+    async def _apply(self, fetched: Fetched, state: RegistryState, offset: int) -> int:
         slices = self._node.slices
         async for batch_end, records in slices.each(fetched.batches()):
             async for record in slices.each(records):

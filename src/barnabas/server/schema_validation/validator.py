@@ -19,12 +19,12 @@ from barnabas.records.batch import BatchHeader
 from barnabas.records.record import CorruptRecord, InflateLimit
 from barnabas.records.validate import check_produce
 from barnabas.registry.errors import InvalidSchema
-from barnabas.registry.formats import Source
+from barnabas.registry.formats import SchemaSource
 from barnabas.registry.ids import preferred
 from barnabas.registry.subjects import context_of, qualify
 from barnabas.registry.validation import membership
 from barnabas.registry.validation.batches import (
-    Batch,
+    CheckedBatch,
     Findings,
     Inspection,
     Verdict,
@@ -74,7 +74,7 @@ class Validator:
         if self._header(hosted, batch, version) is None:
             return False
         try:
-            return all_accepted(Batch(batch, WALK_INLINE_BYTES), accepted)
+            return all_accepted(CheckedBatch(batch, WALK_INLINE_BYTES), accepted)
         except CorruptRecord:
             return False
 
@@ -98,7 +98,7 @@ class Validator:
             return None  # the append refuses a bad header in the same step
         if header.records_count > WALK_RECORDS:
             return Appended(ErrorCode.MESSAGE_TOO_LARGE)
-        batch = Batch(data, max(INFLATED_BYTES, hosted.rules.max_bytes))
+        batch = CheckedBatch(data, max(INFLATED_BYTES, hosted.rules.max_bytes))
         try:
             if (accepted := self._accepted(hosted)) is not None:
                 known = await self._thread.run(partial(all_accepted, batch, accepted))
@@ -116,7 +116,7 @@ class Validator:
             return None  # a retry of a batch that is stored must be acknowledged
         return refusal
 
-    async def _inspect(self, hosted: HostedPartition, batch: Batch) -> Appended | None:
+    async def _inspect(self, hosted: HostedPartition, batch: CheckedBatch) -> Appended | None:
         """Judge each record. Raises `KafkaError` if that is not possible."""
         cache, topic, rules = self._cache, hosted.topic, hosted.log.config.schema_rules
         if not rules:
@@ -191,7 +191,7 @@ class Validator:
             return Verdict(refusal(names[()]), None, decode_with)
         return Verdict(None, {path: refusal(name) for path, name in names.items()}, decode_with)
 
-    async def _record_names(self, topic: str, source: Source) -> Names:
+    async def _record_names(self, topic: str, source: SchemaSource) -> Names:
         names = self._names.get(source.digest)
         if names is None:
             (names,) = await self._in_worker(topic, RecordNames(source))

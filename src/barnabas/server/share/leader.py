@@ -24,7 +24,7 @@ from barnabas.server.share.partition import (
     RENEW,
     Acknowledgement,
     Acquired,
-    Batch,
+    BatchOffsets,
     Changes,
     SharePartition,
     runs_alone,
@@ -277,7 +277,8 @@ class ShareLeader:
         if partition is not self._current():
             return Delivery([], b"")
         batches = (
-            Batch(h.base_offset, h.last_offset, found.is_deliverable(h)) for _, h in found.batches
+            BatchOffsets(h.base_offset, h.last_offset, found.is_deliverable(h))
+            for _, h in found.batches
         )
         strict = strict or self._parts.counters.weight > IN_FLIGHT_MAX
         acquired = partition.acquire(

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.registry import Coordinators
     from barnabas.server.replicas.partition_table import Partitions
     from barnabas.server.replicas.peers import BrokerPeers
-    from barnabas.server.share.sessions import TopicPartition
     from barnabas.server.share.state_client import StateClient
+    from barnabas.wire.partitions import TopicIdPartition
 
 T = TypeVar("T")
 
@@ -105,7 +105,7 @@ class ShareOffsets:
             self._node.spawn(self._initialize_new(group_id))
 
     async def _initialize_new(self, group_id: str) -> None:
-        def pending(state: GroupsState, *_: object) -> tuple[int, dict[TopicPartition, int]]:
+        def pending(state: GroupsState, *_: object) -> tuple[int, dict[TopicIdPartition, int]]:
             group = find_group(state, group_id)
             # A partition that is added to a topic starts at 0, or `latest` would skip its first records.
             return group.epoch, {
@@ -126,8 +126,8 @@ class ShareOffsets:
             self._initializing.discard(group_id)
 
     async def reset(
-        self, group_id: str, starts: Mapping[TopicPartition, int]
-    ) -> dict[TopicPartition, initialize_response.PartitionResult]:
+        self, group_id: str, starts: Mapping[TopicIdPartition, int]
+    ) -> dict[TopicIdPartition, initialize_response.PartitionResult]:
         """Set the start offsets of an empty group, and discard what is in flight there."""
         wanted = _by_topic(starts)
         async with self._exclusive(group_id):
@@ -141,10 +141,10 @@ class ShareOffsets:
         self,
         group_id: str,
         epoch: int,
-        starts: Mapping[TopicPartition, int],
+        starts: Mapping[TopicIdPartition, int],
         *,
         whole_topics: bool = False,
-    ) -> dict[TopicPartition, initialize_response.PartitionResult]:
+    ) -> dict[TopicIdPartition, initialize_response.PartitionResult]:
         """With `whole_topics`, one failure repeats the whole topic: else the failed partitions would
         pass for added ones."""
         parts = {
@@ -187,19 +187,19 @@ class ShareOffsets:
             return errors
 
     async def summaries(
-        self, group_id: str, names: Iterable[TopicPartition]
-    ) -> dict[TopicPartition, summary_response.PartitionResult]:
+        self, group_id: str, names: Iterable[TopicIdPartition]
+    ) -> dict[TopicIdPartition, summary_response.PartitionResult]:
         """The stored start offsets, and how many later records are finished."""
         parts = {name: summary_request.PartitionData(name[1], -1) for name in names}
         return await self._call_all(SUMMARY, group_id, parts)
 
     async def lags(
-        self, group_id: str, summaries: Mapping[TopicPartition, summary_response.PartitionResult]
-    ) -> dict[TopicPartition, int]:
+        self, group_id: str, summaries: Mapping[TopicIdPartition, summary_response.PartitionResult]
+    ) -> dict[TopicIdPartition, int]:
         """How many unfinished offsets each log has. Partitions that do not answer are left out."""
         ends = await self._log_offsets(summaries, _LATEST)
-        lags: dict[TopicPartition, int] = {}
-        purged: dict[TopicPartition, Message] = {}
+        lags: dict[TopicIdPartition, int] = {}
+        purged: dict[TopicIdPartition, Message] = {}
         firsts = await self._log_offsets(ends, _EARLIEST)
         for name, first in firsts.items():
             start, complete = summaries[name].start_offset, summaries[name].delivery_complete_count
@@ -216,10 +216,10 @@ class ShareOffsets:
         return lags
 
     async def _log_offsets(
-        self, names: Iterable[TopicPartition], which: int
-    ) -> dict[TopicPartition, int]:
+        self, names: Iterable[TopicIdPartition], which: int
+    ) -> dict[TopicIdPartition, int]:
         """The first offsets or the high watermarks of those partitions whose leaders answer."""
-        found: dict[TopicPartition, int] = {}
+        found: dict[TopicIdPartition, int] = {}
         remote: dict[int, dict[str, list[list_request.ListOffsetsPartition]]] = {}
         topics = self._node.image.topics
         for topic_id, index in names:
@@ -249,11 +249,11 @@ class ShareOffsets:
         return found
 
     async def _call_all(
-        self, api: StateApi[R], group_id: str, parts: Mapping[TopicPartition, Message]
-    ) -> dict[TopicPartition, R]:
+        self, api: StateApi[R], group_id: str, parts: Mapping[TopicIdPartition, Message]
+    ) -> dict[TopicIdPartition, R]:
         """Once a whole chunk has found no coordinator, the rest fails without another wait."""
         names = list(parts)
-        results: dict[TopicPartition, R] = {}
+        results: dict[TopicIdPartition, R] = {}
         unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE
         for at in range(0, len(names), AT_ONCE):
             chunk = names[at : at + AT_ONCE]
@@ -282,7 +282,7 @@ def _has_state(result: initialize_response.PartitionResult) -> bool:
     return result.error_code in (ErrorCode.NONE, ErrorCode.FENCED_STATE_EPOCH)
 
 
-def _by_topic(names: Iterable[TopicPartition]) -> dict[bytes, frozenset[int]]:
+def _by_topic(names: Iterable[TopicIdPartition]) -> dict[bytes, frozenset[int]]:
     found: dict[bytes, list[int]] = {}
     for topic_id, index in names:
         found.setdefault(topic_id, []).append(index)

@@ -75,7 +75,7 @@ class Acknowledgement(NamedTuple):
     error: bytes = b""
 
 
-class Batch(NamedTuple):
+class BatchOffsets(NamedTuple):
     """The offsets of a batch in the log. Markers and aborted records are not `deliverable`."""
 
     first: int
@@ -237,7 +237,7 @@ class SharePartition:
         self,
         member_id: str,
         read_from: int,
-        batches: Iterable[Batch],
+        batches: Iterable[BatchOffsets],
         max_records: int,
         now: Now,
         *,
@@ -539,10 +539,10 @@ def _suspect_from(delivery_limit: int) -> int:
     return max(2, (delivery_limit + 1) // 2)
 
 
-def _with_holes(read_from: int, batches: Iterable[Batch]) -> Iterator[Batch]:
+def _with_holes(read_from: int, batches: Iterable[BatchOffsets]) -> Iterator[BatchOffsets]:
     """The batches, and the holes that compaction left before them as undeliverable ones."""
     for batch in batches:
         if batch.first > read_from:
-            yield Batch(read_from, batch.first - 1, deliverable=False)
+            yield BatchOffsets(read_from, batch.first - 1, deliverable=False)
         yield batch
         read_from = batch.last + 1

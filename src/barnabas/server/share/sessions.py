@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import MAX_INT32
 from barnabas.server.coordinators.share.shard import ShareKey
@@ -11,6 +11,7 @@ from barnabas.server.metadata.image.configs import GROUP
 from barnabas.server.share.leader import GivenUpIn, LeaderParts, ShareCounters, ShareLeader
 from barnabas.server.share.settings import DeliverySettings, delivery_settings
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicIdPartition
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
     from barnabas.server.share.reading import LogReader
     from barnabas.server.share.state_client import StateClient
 
-TopicPartition: TypeAlias = tuple[bytes, int]
-"""A topic id and a partition index."""
 
 OPEN: Final = 0
 CLOSE: Final = -1
@@ -45,7 +44,7 @@ class ShareSession:
         self.connection = connection
         self.epoch = 1
         """The epoch that the next request must have."""
-        self.partitions: dict[TopicPartition, ShareLeader | None] = {}
+        self.partitions: dict[TopicIdPartition, ShareLeader | None] = {}
         self.turn = 0
         """Counts fetches, so that each begins with another partition."""
         self.closed = False
@@ -67,7 +66,7 @@ class ShareSessions:
             node, reader, state, dead_letters, self.counters, self.settings, self._closed
         )
         self.sessions: dict[tuple[str, str], ShareSession] = {}
-        self.leaders: dict[str, dict[TopicPartition, ShareLeader]] = {}
+        self.leaders: dict[str, dict[TopicIdPartition, ShareLeader]] = {}
         """By group id."""
         self._by_connection: dict[Connection, dict[ShareSession, None]] = {}
         self._partitions = 0
@@ -118,7 +117,7 @@ class ShareSessions:
             session.epoch = epoch % MAX_INT32 + 1
         return session
 
-    def add(self, session: ShareSession, name: TopicPartition) -> None:
+    def add(self, session: ShareSession, name: TopicIdPartition) -> None:
         """Add a partition to a session. At the limit, closes the session and raises `KafkaError`."""
         if name not in session.partitions and not session.closed:
             if self._partitions >= SESSION_PARTITIONS:
@@ -128,7 +127,7 @@ class ShareSessions:
             session.partitions[name] = None
             self._partitions += 1
 
-    def forget(self, session: ShareSession, name: TopicPartition) -> None:
+    def forget(self, session: ShareSession, name: TopicIdPartition) -> None:
         """Take a partition out of a session. Its records can still be acknowledged."""
         if name in session.partitions:
             self._partitions -= 1

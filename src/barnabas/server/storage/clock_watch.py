@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.client.errors import ClientError
 from barnabas.client.node_status import clock_reading, clock_request
 from barnabas.server.log import names
-from barnabas.server.log.checked_clock import CheckedClock, Reading
+from barnabas.server.log.checked_clock import CheckedClock, ClockReading
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.scheduling.signal import Signal
 from barnabas.wire.errors import KafkaError
@@ -109,7 +109,7 @@ class ClockWatch:
                 peer = self._shared_peer(node_id, "clock")
                 response = await peer.request(clock_request(), ApiVersionsResponse)
             if reading := clock_reading(response):
-                self._clock.peer_read(node_id, Reading(*reading))
+                self._clock.peer_read(node_id, ClockReading(*reading))
 
     def _mark(self, now_ms: int, doubted_ms: int | None) -> None:
         for home in self._homes:

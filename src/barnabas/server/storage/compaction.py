@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from barnabas.server.config.broker import BrokerConfig
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning.cleaner import CleanerSettings, LogCleaner, Report
 from barnabas.server.log.manager import LogManager
 from barnabas.server.metadata.image.configs import BROKER
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.metadata.delta import MetadataDelta

@@ -39,7 +39,7 @@ from barnabas.wire.messages.voters_record import (
 )
 
 
-class Plan(NamedTuple):
+class FormatPlan(NamedTuple):
     """What to write to the directories. `voters` of a dynamic quorum, None for a static one.
 
     `cluster_id` None: that of the directories that are formatted already, else a new one.
@@ -133,7 +133,7 @@ def _voter(node_id: int, directory_id: bytes, listener: str, host: str, port: in
 
 def format_node(
     config: BrokerConfig,
-    plan: Plan,
+    plan: FormatPlan,
     disk: Disk,
     clock: Clock,
     random: Random,
@@ -198,7 +198,7 @@ def _look(
 
 
 def _format(
-    directory: LogDirectory, meta: MetaProperties, plan: Plan, clock: Clock, random: Random
+    directory: LogDirectory, meta: MetaProperties, plan: FormatPlan, clock: Clock, random: Random
 ) -> None:
     if plan.voters is not None:
         for voter in plan.voters.voters:
@@ -209,14 +209,14 @@ def _format(
     format_directory(directory, meta, clock, bootstrap=_bootstrap(plan))
 
 
-def _bootstrap(plan: Plan) -> Sequence[Message]:
+def _bootstrap(plan: FormatPlan) -> Sequence[Message]:
     """kraft.version has no record of its own among these: it is a control record."""
     levels = {n: v for n, v in plan.levels.items() if n != KRAFT_VERSION}
     return [*bootstrap_records(levels), *plan.credentials]
 
 
 def _write_voters(
-    directory: LogDirectory, plan: Plan, voters: VotersRecord, clock: Clock, random: Random
+    directory: LogDirectory, plan: FormatPlan, voters: VotersRecord, clock: Clock, random: Random
 ) -> None:
     disk, path = directory.disk, f"{directory.path}/{METADATA_DIRECTORY}"
     disk.make_dirs(path)

@@ -25,12 +25,11 @@ from barnabas.server.log import names
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.log.directory import BadDirectory, LogDirectory
 from barnabas.server.log.errors import LogDamaged
-from barnabas.server.metadata_store.kraft.quorum_settings import Address
 from barnabas.server.metadata_store.raft.types import VoterSet
 from barnabas.server.storage.directories import is_whole_quorum
-from barnabas.wire.addresses import format_address
+from barnabas.wire.addresses import Address, format_address
 from barnabas.wire.errors import KafkaError
-from barnabas.wire.lineage import Departure, Place, copied
+from barnabas.wire.lineage import Departure, NodeLocation, copied
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 from barnabas.wire.private_tags import encode_tag, find_tag
@@ -78,7 +77,7 @@ class Owned(NamedTuple):
     are the latest such starts, oldest first.
     """
 
-    place: Place | None = None
+    place: NodeLocation | None = None
     store: str = ""
     borrowed: bool = False
     takes_store: bool = False
@@ -97,7 +96,7 @@ def read_owned(disk: Disk, directory: str) -> Owned:
     try:
         stored = json.loads(read_file(disk, f"{directory}/{FILE}", MAX_BYTES) or b"")
         return Owned(
-            stored["place"] and Place(*stored["place"]),
+            stored["place"] and NodeLocation(*stored["place"]),
             str(stored["store"]),
             stored["borrowed"] is True,
             stored["takes_store"] is True,
@@ -197,7 +196,7 @@ class Ownership:
     def _refusal(self, advice: str) -> BadDirectory:
         return BadDirectory(COPY.format(path=quote(self.path), sign=self.sign) + advice)
 
-    def _place(self) -> Place:
+    def _place(self) -> NodeLocation:
         config = self._config
         name = (config.controller_listeners or config.listeners)[0].name
         listeners = (*(config.advertised_listeners or ()), *config.listeners)
@@ -211,7 +210,7 @@ class Ownership:
         host = (None if own.everywhere else own.host) or known_as or self._hostname
         _, inode = self._file_id(self.path)
         changed_ns = self._ports.disk.changed_ns(f"{self.path}/{names.META_PROPERTIES}")
-        return Place(
+        return NodeLocation(
             self.path, inode, self._hostname, name, host, own.port, self._controllers(), changed_ns
         )
 
@@ -237,7 +236,7 @@ class Ownership:
         except (OSError, BadDirectory):
             return False
 
-    async def _answers(self, former: Place) -> bool:
+    async def _answers(self, former: NodeLocation) -> bool:
         """Whether this node runs at its former address. This process does not listen yet."""
         config, meta = self._config, self._home.meta
         if (

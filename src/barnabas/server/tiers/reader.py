@@ -39,7 +39,7 @@ RETRY_MS: Final = 100
 FAILURE_MS: Final = 500
 _INDEX: Final = -1
 
-Key = tuple[str, int]
+CacheKey = tuple[str, int]
 """A segment's stem and the number of a chunk; or `_INDEX` with a stem or a partition's folder."""
 Loaded = Chunk | OpenSegment
 Load = Callable[[], Awaitable[Loaded | None]]
@@ -54,10 +54,10 @@ class RemoteReader:
         self._store = store
         self._lanes = lanes
         self._throttle = Throttle(*RATE_WINDOW)
-        self._cache: OrderedDict[Key, Loaded] = OrderedDict()
+        self._cache: OrderedDict[CacheKey, Loaded] = OrderedDict()
         self.cached_bytes = 0
-        self._loading: set[Key] = set()
-        self._failed: dict[Key, ErrorCode] = {}
+        self._loading: set[CacheKey] = set()
+        self._failed: dict[CacheKey, ErrorCode] = {}
         self._waiting: dict[RemoteLog, None] = {}
         #: When each partition was last read, the oldest first.
         self._read_ms: OrderedDict[str, int] = OrderedDict()
@@ -110,13 +110,13 @@ class RemoteReader:
         while now_ms - next(iter(self._read_ms.values())) > ACTIVE_MS:
             self._read_ms.popitem(last=False)
 
-    def _cached(self, key: Key) -> Loaded | None:
+    def _cached(self, key: CacheKey) -> Loaded | None:
         found = self._cache.get(key)
         if found is not None:
             self._cache.move_to_end(key)
         return found
 
-    def _need(self, remote: RemoteLog, key: Key, load: Load) -> None:
+    def _need(self, remote: RemoteLog, key: CacheKey, load: Load) -> None:
         if key in self._failed:
             raise KafkaError(self._failed[key])
         self._waiting[remote] = None
@@ -142,13 +142,13 @@ class RemoteReader:
                 return
             span, opened, number = following, known, max(0, known.chunk_of(span.end)) - 1
 
-    def _start(self, remote: RemoteLog, key: Key, load: Load) -> None:
+    def _start(self, remote: RemoteLog, key: CacheKey, load: Load) -> None:
         known = key in self._cache or key in self._loading or key in self._failed
         if not known and len(self._loading) < LOADS:
             self._loading.add(key)
             self._node.spawn(self._load(remote, key, load))
 
-    async def _load(self, remote: RemoteLog, key: Key, load: Load) -> None:
+    async def _load(self, remote: RemoteLog, key: CacheKey, load: Load) -> None:
         try:
             found = await self._attempts(remote, load)
         except (OSError, CorruptRecord) as error:
@@ -170,7 +170,7 @@ class RemoteReader:
         for each in waiting:
             each.hosted.changed()
 
-    def _forget_failure(self, key: Key) -> None:
+    def _forget_failure(self, key: CacheKey) -> None:
         del self._failed[key]
 
     async def _attempts(self, remote: RemoteLog, load: Load) -> Loaded | None:
@@ -184,7 +184,7 @@ class RemoteReader:
         remote.counts["remotefetchrequests"] += 1
         return await load()
 
-    def _keep(self, key: Key, found: Loaded) -> None:
+    def _keep(self, key: CacheKey, found: Loaded) -> None:
         self._cached((key[0], _INDEX))
         self._cache[key] = found
         self.cached_bytes += found.weight

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from barnabas import AdminError, OffsetAndMetadata
 from barnabas.client.errors import ClientError, is_denial
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.streams.deployment.manifest import InputPosition, Manifest
 from barnabas.streams.deployment.manifest_topic import ManifestTopic
 from barnabas.streams.deployment.reconcile import Reconciler, without_manifest
@@ -23,7 +22,7 @@ from barnabas.streams.errors import root_cause
 from barnabas.streams.protocol import Topics
 from barnabas.streams.topics import (
     PROPAGATION_MS,
-    Access,
+    MetadataAccess,
     check_sinks,
     current_topics,
     describe,
@@ -32,9 +31,10 @@ from barnabas.streams.topics import (
 )
 from barnabas.streams.topology.batches import OutputBatch
 from barnabas.streams.topology.errors import TopologyError
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.timing import Timing
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicPartition
 
 _log = logging.getLogger("barnabas.streams")
 
@@ -43,7 +43,10 @@ class Deployer:
     """Methods raise `TopologyError` for a refusal, and the client's errors."""
 
     def __init__(
-        self, access: Access, plan: Plan, had_changelog: Callable[[str], bool] = lambda _: False
+        self,
+        access: MetadataAccess,
+        plan: TopologyPlan,
+        had_changelog: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self.access = access
         self.plan = plan

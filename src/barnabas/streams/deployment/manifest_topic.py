@@ -7,7 +7,6 @@ from typing import TypeVar
 
 import msgspec
 
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.producer.sender import Sender
 from barnabas.streams.deployment.manifest import (
     MANIFEST_PARTITION,
@@ -18,10 +17,11 @@ from barnabas.streams.deployment.manifest import (
 )
 from barnabas.streams.restore import log_bounds
 from barnabas.streams.scan import scan
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.batches import OutputBatch
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.plan import MANIFEST_SUFFIX
+from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
 
@@ -29,7 +29,7 @@ T = TypeVar("T")
 class ManifestTopic:
     """Methods raise `TopologyError` for a record that cannot be read, and the client's errors."""
 
-    def __init__(self, access: Access, application_id: str = "") -> None:
+    def __init__(self, access: MetadataAccess, application_id: str = "") -> None:
         self._cluster = access.cluster
         self._settings = access.settings
         self.name = (application_id or access.settings.streams.application_id) + MANIFEST_SUFFIX

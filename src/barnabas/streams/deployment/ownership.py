@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from barnabas.client.errors import ClientError, is_denial
 from barnabas.streams.deployment.manifest import Manifest
 from barnabas.streams.deployment.manifest_topic import ManifestTopic
-from barnabas.streams.topics import Access
+from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.plan import MANIFEST_SUFFIX
 from barnabas.wire.errors import KafkaError
@@ -33,7 +33,7 @@ class Ownership(NamedTuple):
     doubtful: list[str]
 
 
-async def readable_manifest(access: Access, application_id: str) -> Manifest | None:
+async def readable_manifest(access: MetadataAccess, application_id: str) -> Manifest | None:
     """None also if it cannot be read."""
     try:
         return await ManifestTopic(access, application_id).manifest()
@@ -44,7 +44,10 @@ async def readable_manifest(access: Access, application_id: str) -> Manifest | N
 
 
 async def ownership(
-    access: Access, manifest: Manifest | None, existing: Iterable[str], read: Collection[str]
+    access: MetadataAccess,
+    manifest: Manifest | None,
+    existing: Iterable[str],
+    read: Collection[str],
 ) -> Ownership:
     """`existing` are the cluster's topics, and `read` those in which the group has offsets."""
     application, topics = access.settings.streams.application_id, sorted(existing)
@@ -73,7 +76,7 @@ async def ownership(
     return found
 
 
-async def _claims(access: Access, other: str, topics: list[str]) -> dict[str, bool]:
+async def _claims(access: MetadataAccess, other: str, topics: list[str]) -> dict[str, bool]:
     """Those of the topics that another application may own, with True where it does."""
     if len(other) > len(access.settings.streams.application_id):
         return dict.fromkeys(topics, True)

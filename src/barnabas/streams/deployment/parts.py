@@ -20,7 +20,7 @@ from barnabas.streams.topology.graph import (
     ancestors,
     descendants,
 )
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.serdes import WrappingSerde
 from barnabas.streams.topology.windows import JoinWindows
 
@@ -121,7 +121,7 @@ def by_murmur2(source: SourceNode) -> bool:
     return source.writer is not None and source.writer.route is None
 
 
-def table_sources(plan: Plan) -> set[str]:
+def table_sources(plan: TopologyPlan) -> set[str]:
     """The names of the source nodes whose records become a table's rows, also by `to_table`."""
     nodes = _processors(node for sub in plan.subtopologies.values() for node in sub.nodes)
     tables = [node for node in nodes if node.meaning.role == "table"]
@@ -141,7 +141,7 @@ def _connected(
     )
 
 
-def _store(plan: Plan, sub: SubTopology, name: str, config: TaskConfig) -> Part:
+def _store(plan: TopologyPlan, sub: SubTopology, name: str, config: TaskConfig) -> Part:
     spec, nodes = sub.stores[name], writers(sub, name)
     first = nodes[0]
     other = "processor" if first.is_user_processor else "view" if first.fills_table else "buffer"
@@ -162,7 +162,7 @@ def _store(plan: Plan, sub: SubTopology, name: str, config: TaskConfig) -> Part:
     )
 
 
-def parts_of(plan: Plan, config: TaskConfig) -> list[Part]:
+def parts_of(plan: TopologyPlan, config: TaskConfig) -> list[Part]:
     """The stores, then the repartition topics, in the order of the program."""
     subs = plan.subtopologies.values()
     all_sinks = [node for sub in subs for node in sub.nodes if isinstance(node, SinkNode)]
@@ -193,9 +193,9 @@ def parts_of(plan: Plan, config: TaskConfig) -> list[Part]:
 
 
 def table_filters(
-    plan: Plan, config: TaskConfig, deployed: Manifest
+    plan: TopologyPlan, config: TaskConfig, deployed: Manifest
 ) -> tuple[dict[str, tuple[str, ...]], frozenset[str]]:
-    """The next `Manifest.filters`, and `Plan.new_filters`.
+    """The next `Manifest.filters`, and `TopologyPlan.new_filters`.
 
     A filter on an aggregate is usually an alert, whose readers expect no tombstones. It is new
     only if there was none before, and no function behind it could fail on a None.

@@ -18,14 +18,14 @@ from barnabas.streams.deployment.topic_configs import (
     windowed_changelogs,
 )
 from barnabas.streams.errors import is_recoverable, root_cause
-from barnabas.streams.topics import Access, topic_id
+from barnabas.streams.topics import MetadataAccess, topic_id
 from barnabas.streams.topology.errors import TopologyError
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.windows import FOREVER
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 
-def without_manifest(plan: Plan, error: BaseException) -> list[str]:
+def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
     """Earlier releases needed no right to this topic, so its lack must not stop a start."""
     warning = (
         f"Cannot use topic {plan.manifest_topic!r}: {str(error).rstrip('.')}. Without it a changed "
@@ -38,7 +38,7 @@ def without_manifest(plan: Plan, error: BaseException) -> list[str]:
 class Reconciler:
     """Adds to the survey's verdict what it may not do. With `dry_run` the broker only validates."""
 
-    def __init__(self, access: Access, survey: Survey, *, dry_run: bool) -> None:
+    def __init__(self, access: MetadataAccess, survey: Survey, *, dry_run: bool) -> None:
         self._access = access
         self._survey = survey
         self._dry_run = dry_run

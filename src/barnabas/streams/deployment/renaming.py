@@ -17,10 +17,12 @@ from barnabas.streams.deployment.parts import parts_of
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.graph import Node, SinkNode, SourceNode
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
 
-def with_deployed_names(plan: Plan, config: TaskConfig, deployed: Sequence[Part]) -> Plan:
+def with_deployed_names(
+    plan: TopologyPlan, config: TaskConfig, deployed: Sequence[Part]
+) -> TopologyPlan:
     """Raises `TopologyError` if several stores could own the same state."""
     stores = _match(
         [part for part in deployed if part.is_store],
@@ -102,7 +104,7 @@ def _match(deployed: Sequence[Part], parts: Sequence[Part]) -> dict[str, str]:
     return {own: name for own, name in names.items() if own != name}
 
 
-def _copied_nodes(plan: Plan, topics: Mapping[str, str]) -> dict[Node, Node]:
+def _copied_nodes(plan: TopologyPlan, topics: Mapping[str, str]) -> dict[Node, Node]:
     """The topology may be shared with other instances, so its nodes must not change."""
     copies = {node: copy(node) for sub in plan.subtopologies.values() for node in sub.nodes}
     for node in copies.values():
@@ -118,7 +120,9 @@ def _copied_nodes(plan: Plan, topics: Mapping[str, str]) -> dict[Node, Node]:
     return copies
 
 
-def _renamed(plan: Plan, stores: Mapping[str, str], topics: Mapping[str, str]) -> Plan:
+def _renamed(
+    plan: TopologyPlan, stores: Mapping[str, str], topics: Mapping[str, str]
+) -> TopologyPlan:
     prefix, copies = plan.application_id, _copied_nodes(plan, topics)
     full = {f"{prefix}-{own}": f"{prefix}-{name}" for own, name in topics.items()}
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from barnabas import NoOffset, OffsetAndMetadata
 from barnabas.client.consumer.offset_reset import starts
-from barnabas.client.fetching.core import TopicPartition
 from barnabas.client.lineage import locate
 from barnabas.client.metadata import TopicState
 from barnabas.streams.deployment.manifest import (
@@ -43,9 +42,10 @@ from barnabas.streams.deployment.verdict import (
 from barnabas.streams.partitioning import MURMUR2, fitting_hashes, sample_keys, window_bytes
 from barnabas.streams.restore import log_bounds
 from barnabas.streams.scan import scan
-from barnabas.streams.topics import Access, describe, layout_of, topic_id
-from barnabas.streams.topology.plan import Plan, Source
+from barnabas.streams.topics import MetadataAccess, describe, layout_of, topic_id
+from barnabas.streams.topology.plan import InputSource, TopologyPlan
 from barnabas.wire import lineage
+from barnabas.wire.partitions import TopicPartition
 
 _REMEMBERED_DEPLOYMENTS: Final = 20
 
@@ -59,7 +59,7 @@ def no_offset(application_id: str, problem: object) -> str:
 
 
 async def resumed_offsets(
-    access: Access,
+    access: MetadataAccess,
     manifest: Manifest,
     ids: dict[str, str],
     offsets: dict[TopicPartition, OffsetAndMetadata | None],
@@ -103,7 +103,9 @@ class Survey:
             only to an application without a manifest.
     """
 
-    def __init__(self, access: Access, plan: Plan, had_changelog: Callable[[str], bool]) -> None:
+    def __init__(
+        self, access: MetadataAccess, plan: TopologyPlan, had_changelog: Callable[[str], bool]
+    ) -> None:
         self._access = access
         self._had_changelog = had_changelog
         self.plan = plan
@@ -331,7 +333,7 @@ class Survey:
             earlier=earlier[:_REMEMBERED_DEPLOYMENTS],
         )
 
-    async def _starts(self, source: Source, topic: str, *, is_table: bool) -> tuple[int, ...]:
+    async def _starts(self, source: InputSource, topic: str, *, is_table: bool) -> tuple[int, ...]:
         """The reset policy applies once: to what a stream has when it is first deployed."""
         consumer = self._access.settings.main.consumer
         names = sorted(self._partitions([topic]))

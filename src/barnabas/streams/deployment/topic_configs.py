@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from barnabas.streams.topology.plan import InternalTopic, Plan
+from barnabas.streams.topology.plan import InternalTopic, TopologyPlan
 
 _KEEP: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
 ESSENTIAL: Final = ("cleanup.policy", "message.timestamp.type", *_KEEP)
@@ -21,7 +21,7 @@ _MANIFEST: Final = {
 }
 
 
-def windowed_changelogs(plan: Plan) -> set[str]:
+def windowed_changelogs(plan: TopologyPlan) -> set[str]:
     """The changelogs that are purged by event time."""
     return {
         log.name
@@ -31,7 +31,7 @@ def windowed_changelogs(plan: Plan) -> set[str]:
     }
 
 
-def wanted_configs(plan: Plan, given: Mapping[str, str]) -> dict[str, dict[str, str]]:
+def wanted_configs(plan: TopologyPlan, given: Mapping[str, str]) -> dict[str, dict[str, str]]:
     """By topic, including the manifest's. `given` are the application's `topic.` settings."""
     windowed, wanted = windowed_changelogs(plan), {plan.manifest_topic: {**given, **_MANIFEST}}
     for name, topic in plan.internal_topics.items():
@@ -44,7 +44,7 @@ def wanted_configs(plan: Plan, given: Mapping[str, str]) -> dict[str, dict[str, 
     return wanted
 
 
-def overruled(plan: Plan, given: Mapping[str, str]) -> list[str]:
+def overruled(plan: TopologyPlan, given: Mapping[str, str]) -> list[str]:
     """A warning for each setting that is not applied."""
     windowed, wanted = windowed_changelogs(plan), wanted_configs(plan, given)
     return [

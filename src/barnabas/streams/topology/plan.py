@@ -27,7 +27,7 @@ class InternalTopic:
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class InputSource:
     """A topic, or a pattern of topics, that a sub-topology reads."""
 
     topic: str | re.Pattern[str]
@@ -47,7 +47,7 @@ class SubTopology:
     """A connected part of a topology. Task `<id>_<p>` reads partition p of each source."""
 
     id: int
-    sources: tuple[Source, ...]
+    sources: tuple[InputSource, ...]
     """Repartition topics too, by their full names."""
     sink_topics: tuple[str, ...]
     """Repartition topics too; not the topics that a function names."""
@@ -76,7 +76,7 @@ class Layout:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class TopologyPlan:
     """A topology under an application id. Made by `Topology.plan`."""
 
     application_id: str

@@ -20,7 +20,7 @@ from barnabas.streams.topology.graph import (
     ancestors,
     descendants,
 )
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
 _OWN_TABLE: Final = (
     "{join} looks up a table that its own stream fills through a repartition topic. The stream "
@@ -56,7 +56,7 @@ def _is_repartitioned(node: ProcessorNode) -> bool:
 class Timing:
     """See the module. Without `sorts`, no task sorts."""
 
-    def __init__(self, plan: Plan, *, sorts: bool) -> None:
+    def __init__(self, plan: TopologyPlan, *, sorts: bool) -> None:
         self._application_id = plan.application_id
         self._stored_name = plan.stored_name
         self._subs = [*plan.subtopologies.values(), *plan.global_subtopologies.values()]

@@ -22,7 +22,7 @@ from barnabas.streams.topology.graph import (
     route_by,
 )
 from barnabas.streams.topology.names import check_name
-from barnabas.streams.topology.plan import InternalTopic, Plan, Source, SubTopology
+from barnabas.streams.topology.plan import InputSource, InternalTopic, SubTopology, TopologyPlan
 from barnabas.streams.topology.processor import Processor, run_processor
 from barnabas.streams.topology.serdes import Serde, check_serde
 from barnabas.streams.topology.state.spec import StoreSpec
@@ -187,7 +187,7 @@ class Topology:
 
     def plan(
         self, application_id: str, changelog_additional_retention_ms: int = 86_400_000
-    ) -> Plan:
+    ) -> TopologyPlan:
         """Divide the graph into sub-topologies, and name the internal topics.
 
         Args:
@@ -216,7 +216,7 @@ class Topology:
             if isinstance(node, SinkNode) and node.internal
         ]
         by_name = {topic.name: topic for topic in repartitions}
-        plan = Plan(application_id, ordinary, global_, by_name, _merged(self.copartitioned))
+        plan = TopologyPlan(application_id, ordinary, global_, by_name, _merged(self.copartitioned))
         plan = replace(plan, named_stores=frozenset(self.named_stores))
         for name in plan.internal_topics:
             check_name("An internal topic's name", name)
@@ -325,9 +325,9 @@ class Topology:
 
     def _subtopology(self, number: int, nodes: list[Node], app: str, extra_ms: int) -> SubTopology:
         sources = tuple(
-            Source(f"{app}-{topic}", node.name, "earliest")
+            InputSource(f"{app}-{topic}", node.name, "earliest")
             if node.writer
-            else Source(topic, node.name, node.offset_reset)
+            else InputSource(topic, node.name, node.offset_reset)
             for node in nodes
             if isinstance(node, SourceNode)
             for topic in node.topics

@@ -10,7 +10,7 @@ from barnabas.testing.checkers.events import (
     Committed,
     Consumed,
     Ended,
-    Place,
+    NamedPartition,
     Unanswered,
 )
 from barnabas.testing.checkers.facts import Facts, Fate
@@ -26,7 +26,7 @@ class _Commit(NamedTuple):
     client: str
 
 
-Pending = dict[tuple[str, Place, int], int]
+Pending = dict[tuple[str, NamedPartition, int], int]
 """Since when an offset may be committed late, because its commit got no response."""
 
 
@@ -45,18 +45,18 @@ def _pending(facts: Facts) -> Pending:
     for event in facts.events:
         if isinstance(event, Unanswered):
             for topic, partition, offset in event.offsets:
-                found.setdefault((event.group, Place(topic, partition), offset), event.at)
+                found.setdefault((event.group, NamedPartition(topic, partition), offset), event.at)
     return found
 
 
-def _commits(facts: Facts) -> dict[tuple[str, Place], list[_Commit]]:
+def _commits(facts: Facts) -> dict[tuple[str, NamedPartition], list[_Commit]]:
     """Acknowledged commits; those in a transaction count when it has committed."""
     ended = {
         transaction: at
         for transaction, at in _ends(facts).items()
         if facts.fate(transaction) is Fate.COMMITTED
     }
-    found: dict[tuple[str, Place], list[_Commit]] = {}
+    found: dict[tuple[str, NamedPartition], list[_Commit]] = {}
     for event in facts.events:
         if not isinstance(event, Committed):
             continue
@@ -67,7 +67,7 @@ def _commits(facts: Facts) -> dict[tuple[str, Place], list[_Commit]]:
             done = ended[event.transaction]
         for topic, partition, offset in event.offsets:
             commit = _Commit(done, event.begun, offset, event.client)
-            found.setdefault((event.group, Place(topic, partition)), []).append(commit)
+            found.setdefault((event.group, NamedPartition(topic, partition)), []).append(commit)
     return found
 
 
@@ -75,7 +75,9 @@ def _ends(facts: Facts) -> dict[str, int]:
     return {event.transaction: event.at for event in facts.events if isinstance(event, Ended)}
 
 
-def _back(commits: dict[tuple[str, Place], list[_Commit]], pending: Pending) -> list[Violation]:
+def _back(
+    commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
+) -> list[Violation]:
     """A commit that began after another was acknowledged does not have a lower offset."""
     found = []
     for (group, place), mine in commits.items():
@@ -93,17 +95,17 @@ def _back(commits: dict[tuple[str, Place], list[_Commit]], pending: Pending) -> 
 
 
 def _taken_over(
-    facts: Facts, commits: dict[tuple[str, Place], list[_Commit]], pending: Pending
+    facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
 ) -> list[Violation]:
     """A new owner does not read below the offset committed before its assignment."""
     found = []
-    given: dict[tuple[str, str, Place], int] = {}
+    given: dict[tuple[str, str, NamedPartition], int] = {}
     for event in facts.events:
         if isinstance(event, Assigned):
             for place in event.partitions:
                 given[event.group, event.client, place] = event.at
         elif isinstance(event, Consumed) and event.group is not None and event.records:
-            place = Place(event.topic, event.partition)
+            place = NamedPartition(event.topic, event.partition)
             since = given.pop((event.group, event.client, place), None)
             if since is None:
                 continue
@@ -117,10 +119,12 @@ def _taken_over(
     return found
 
 
-def _put_out(facts: Facts, commits: dict[tuple[str, Place], list[_Commit]]) -> list[Violation]:
+def _put_out(
+    facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]]
+) -> list[Violation]:
     """A member cannot commit a partition that another member already owns."""
     found = []
-    given: dict[tuple[str, Place], list[tuple[int, str]]] = {}
+    given: dict[tuple[str, NamedPartition], list[tuple[int, str]]] = {}
     for event in facts.events:
         if isinstance(event, Assigned):
             for place in event.partitions:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from barnabas.testing.checkers.events import Assigned, Consumed, Isolation, Place
+from barnabas.testing.checkers.events import Assigned, Consumed, Isolation, NamedPartition
 from barnabas.testing.checkers.facts import Facts, Fate, Item
 from barnabas.testing.checkers.history import Violation
 
@@ -23,7 +23,7 @@ def check_deliveries(facts: Facts, *, complete: bool) -> list[Violation]:
 def _changed(facts: Facts) -> list[Violation]:
     """All readers see the same value at an offset."""
     found = []
-    at: dict[tuple[Place, int], str] = {}
+    at: dict[tuple[NamedPartition, int], str] = {}
     for item, spots in facts.spots.items():
         for spot in spots:
             before = at.setdefault((spot.place, spot.offset), item.value)
@@ -45,7 +45,7 @@ def _duplicated(facts: Facts) -> list[Violation]:
 def _reordered(facts: Facts) -> list[Violation]:
     """A producer's records keep their order; a send acknowledged before another began is first."""
     found: list[Violation] = []
-    by_place: dict[Place, list[tuple[int, int, Item]]] = {}
+    by_place: dict[NamedPartition, list[tuple[int, int, Item]]] = {}
     for item, sent in facts.sent.items():
         spots = facts.spots.get(item, set())
         if len(spots) == 1:
@@ -95,13 +95,13 @@ def _backwards(facts: Facts) -> list[Violation]:
     What it read in a transaction that did not commit, it may read again.
     """
     found = []
-    last: dict[tuple[str, Place], int] = {}
+    last: dict[tuple[str, NamedPartition], int] = {}
     for event in facts.events:
         if isinstance(event, Assigned):
             for place in event.partitions:
                 last.pop((event.client, place), None)
         elif isinstance(event, Consumed):
-            place = Place(event.topic, event.partition)
+            place = NamedPartition(event.topic, event.partition)
             before = last.get((event.client, place), -1)
             for offset, value in event.records:
                 if offset <= before:
@@ -157,11 +157,11 @@ def _lost(facts: Facts, *, complete: bool) -> list[Violation]:
     """
     found = []
     seen: dict[tuple[str, str], set[Item]] = {}
-    ends: dict[tuple[str, str], dict[Place, int]] = {}
+    ends: dict[tuple[str, str], dict[NamedPartition, int]] = {}
     for read in facts.reads:
         reader = (read.group or read.client, read.topic)
         seen.setdefault(reader, set()).update(Item(read.topic, value) for _, value in read.records)
-        place = Place(read.topic, read.partition)
+        place = NamedPartition(read.topic, read.partition)
         end = ends.setdefault(reader, {})
         end[place] = max(end.get(place, 0), max((offset for offset, _ in read.records), default=0))
     due = facts.due()

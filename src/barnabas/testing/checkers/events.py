@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 
-class Place(NamedTuple):
+class NamedPartition(NamedTuple):
     """One partition of a topic, by name: within a history no topic is recreated."""
 
     topic: str
@@ -111,7 +111,7 @@ class Assigned(Event):
     """Partitions were given to a member, in addition to those it has."""
 
     group: str
-    partitions: tuple[Place, ...]
+    partitions: tuple[NamedPartition, ...]
     generation: int | None = None
     """Generation or member epoch, if the client reports it."""
 
@@ -121,7 +121,7 @@ class Revoked(Event):
     """A member gives partitions back."""
 
     group: str
-    partitions: tuple[Place, ...]
+    partitions: tuple[NamedPartition, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class Lost(Event):
     """A member learns that it was removed from the group and has lost these partitions."""
 
     group: str
-    partitions: tuple[Place, ...]
+    partitions: tuple[NamedPartition, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,9 +222,9 @@ def _typed(wanted: Any, value: Any) -> Any:
         wanted = typing.get_args(wanted)[0]
     if wanted is Isolation:
         return Isolation(value)
-    if wanted is Place:
+    if wanted is NamedPartition:
         topic, partition = value
-        return Place(_typed(str, topic), _typed(int, partition))
+        return NamedPartition(_typed(str, topic), _typed(int, partition))
     inner = typing.get_args(wanted)
     if inner:
         if not isinstance(value, list):

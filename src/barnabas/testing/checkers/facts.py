@@ -13,7 +13,7 @@ from barnabas.testing.checkers.events import (
     Ending,
     Event,
     Failed,
-    Place,
+    NamedPartition,
     Produced,
 )
 
@@ -28,7 +28,7 @@ class Item(NamedTuple):
 class Spot(NamedTuple):
     """Where a value is in a log."""
 
-    place: Place
+    place: NamedPartition
     offset: int
 
 
@@ -71,7 +71,7 @@ class Facts:
             case Acked():
                 item = Item(event.topic, event.value)
                 self.acked[item] = event
-                spot = Spot(Place(event.topic, event.partition), event.offset)
+                spot = Spot(NamedPartition(event.topic, event.partition), event.offset)
                 self.spots.setdefault(item, set()).add(spot)
             case Failed():
                 self.failed.add(Item(event.topic, event.value))
@@ -83,7 +83,7 @@ class Facts:
                 self.fates[event.transaction] = Fate.COMMITTED if event.commit else Fate.ABORTED
             case Consumed():
                 self.reads.append(event)
-                place = Place(event.topic, event.partition)
+                place = NamedPartition(event.topic, event.partition)
                 for offset, value in event.records:
                     item = Item(event.topic, value)
                     self.spots.setdefault(item, set()).add(Spot(place, offset))

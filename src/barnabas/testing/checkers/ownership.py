@@ -11,7 +11,7 @@ from barnabas.testing.checkers.events import (
     Crashed,
     Event,
     Lost,
-    Place,
+    NamedPartition,
     Revoked,
 )
 from barnabas.testing.checkers.history import Violation
@@ -41,8 +41,8 @@ def check_ownership(events: list[Event]) -> list[Violation]:
 def _in_generation(events: list[Event]) -> list[Violation]:
     """A partition has one owner in each generation or epoch, and generations never go back."""
     found = []
-    held: dict[tuple[str, str], set[Place]] = {}
-    owners: dict[tuple[str, int, Place], str] = {}
+    held: dict[tuple[str, str], set[NamedPartition]] = {}
+    owners: dict[tuple[str, int, NamedPartition], str] = {}
     latest: dict[tuple[str, str], int] = {}
     for event in events:
         match event:
@@ -75,7 +75,9 @@ def _in_generation(events: list[Event]) -> list[Violation]:
 
 
 def _release(
-    owners: dict[tuple[str, int, Place], str], client: str, places: Collection[Place]
+    owners: dict[tuple[str, int, NamedPartition], str],
+    client: str,
+    places: Collection[NamedPartition],
 ) -> None:
     """Release a client's partitions. Another may get them in the same generation: a restarted
     static member does, without a rebalance.
@@ -101,14 +103,14 @@ def _in_time(events: list[Event]) -> list[Violation]:
     return found
 
 
-def _tenures(events: list[Event]) -> dict[tuple[str, Place], list[_Tenure]]:
-    found: dict[tuple[str, Place], list[_Tenure]] = {}
-    open_ones: dict[tuple[str, str, Place], Assigned] = {}
-    unsure: dict[tuple[str, str], list[tuple[Place, int]]] = {}
+def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenure]]:
+    found: dict[tuple[str, NamedPartition], list[_Tenure]] = {}
+    open_ones: dict[tuple[str, str, NamedPartition], Assigned] = {}
+    unsure: dict[tuple[str, str], list[tuple[NamedPartition, int]]] = {}
     generations: dict[tuple[str, str], int] = {}
     newest: dict[str, int] = {}
 
-    def end(group: str, client: str, place: Place, at: float, *, zombie: bool) -> None:
+    def end(group: str, client: str, place: NamedPartition, at: float, *, zombie: bool) -> None:
         begun = open_ones.pop((group, client, place), None)
         if begun is not None:
             mine = found.setdefault((group, place), [])

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from barnabas.server.controller.topics import INTERNAL_TOPICS
-from barnabas.server.datapath.network.request import Entry, Payload, Request
+from barnabas.server.datapath.network.request import ApiRoute, Payload, Request
 from barnabas.server.handlers.common.dispatch import lazy_entry
 from barnabas.server.requests.responses import encode_response
 from barnabas.testing.faults.late import answer_later
@@ -19,6 +19,7 @@ from barnabas.testing.faults.refusals import can_refuse, refusal
 from barnabas.testing.faults.views import view
 from barnabas.wire.apis import API, Api
 from barnabas.wire.errors import ErrorCode, ProtocolError
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -27,9 +28,8 @@ if TYPE_CHECKING:
     from barnabas.testing.faults.leaders import Leaders
 
 T = TypeVar("T")
-Table = dict[tuple[int, int], Entry]
-Partition = tuple[str, int]
-Act = Callable[["_Fault", Entry, Request], Payload | None]
+Table = dict[tuple[int, int], ApiRoute]
+Act = Callable[["_Fault", ApiRoute, Request], Payload | None]
 
 BY_PARTITION: Final = ("Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DeleteRecords")
 """APIs that are refused by partition: they all look for one in the same way."""
@@ -70,7 +70,7 @@ class Faults:
         error: ErrorCode,
         *,
         times: int = 1,
-        partitions: Collection[Partition] | None = None,
+        partitions: Collection[TopicPartition] | None = None,
     ) -> None:
         """Respond to the next `times` requests of `api` with `error`, without executing them.
 
@@ -175,7 +175,7 @@ class Faults:
 
     # -- what a fault does -----------------------------------------------------------------------
 
-    def _delay(self, ms: int, fault: _Fault, entry: Entry, request: Request) -> Payload | None:
+    def _delay(self, ms: int, fault: _Fault, entry: ApiRoute, request: Request) -> Payload | None:
         fault.spend()
         later = self._broker_at(request).wait_for_peer
         return answer_later(entry, partial(later, ms), request)
@@ -184,9 +184,9 @@ class Faults:
         self,
         api: Api,
         error: ErrorCode,
-        chosen: frozenset[Partition] | None,
+        chosen: frozenset[TopicPartition] | None,
         fault: _Fault,
-        entry: Entry,
+        entry: ApiRoute,
         request: Request,
     ) -> Payload | None:
         counted = False
@@ -221,7 +221,7 @@ class _Fault:
         self._api = api
         self._act = act
         self._left = times
-        self._replaced: list[tuple[Table, tuple[int, int], Entry, Entry]] = []
+        self._replaced: list[tuple[Table, tuple[int, int], ApiRoute, ApiRoute]] = []
 
     @property
     def over(self) -> bool:
@@ -236,7 +236,7 @@ class _Fault:
             for at in [at for at in table if at[0] == self._api.key]:
                 real = table[at]
                 handle = partial(self._act, self, real)
-                table[at] = stand_in = Entry(handle, real.flexible, real.times)
+                table[at] = stand_in = ApiRoute(handle, real.flexible, real.times)
                 self._replaced.append((table, at, real, stand_in))
 
     def spend(self) -> None:
@@ -260,13 +260,15 @@ def _api(name: str) -> Api:
     raise ValueError(f"there is no API {name!r}")
 
 
-def _refuse(api: Api, error: ErrorCode, fault: _Fault, entry: Entry, request: Request) -> Payload:
+def _refuse(
+    api: Api, error: ErrorCode, fault: _Fault, entry: ApiRoute, request: Request
+) -> Payload:
     fault.spend()
     answer = refusal(api, request.api_version, request.decode(api.request), error)
     return encode_response(request, answer, entry.flexible)
 
 
-def _drop(fault: _Fault, entry: Entry, request: Request) -> Payload:
+def _drop(fault: _Fault, entry: ApiRoute, request: Request) -> Payload:
     del entry, request
     fault.spend()
     raise ProtocolError("a fault of the test")

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from barnabas.server.datapath.network.request import Payload, Request
 
 if TYPE_CHECKING:
-    from barnabas.server.datapath.network.request import Entry
+    from barnabas.server.datapath.network.request import ApiRoute
 
 Later = Callable[[Callable[[], None]], object]
 """Runs a function after a while."""
 
 
-def answer_later(entry: Entry, later: Later, request: Request) -> Payload | None:
+def answer_later(entry: ApiRoute, later: Later, request: Request) -> Payload | None:
     """Let `entry` handle the request, and send its response `later`. Produce with acks=0 has none."""
 
     def relay(payload: Payload | None) -> None:

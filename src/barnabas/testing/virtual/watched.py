@@ -10,9 +10,9 @@ from barnabas.host import HostPorts
 from barnabas.host.executor import HostExecutor
 from barnabas.ports import Buffer, Listener, Network, StreamProtocol, Timer, Transport
 from barnabas.testing.virtual.clock import LoopClock, VirtualTime
+from barnabas.wire.addresses import Address
 
 T = TypeVar("T")
-Address = tuple[str, int]
 CLIENT_THREADS = 4
 """As `open_ports` gives them."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.coordinators.groups.classic.group import State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroupState
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.groups.harness import Harness, codes
 
@@ -118,7 +118,7 @@ def test_a_new_member_makes_the_others_join_again() -> None:
     d = Harness()
     (leader,) = d.stable()
     member, ticket = d.new_member()
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     assert d.heartbeat(leader, 1) == ErrorCode.REBALANCE_IN_PROGRESS
     assert codes(d.sync(leader, 1)) == [ErrorCode.REBALANCE_IN_PROGRESS]
     again = d.join(leader)
@@ -158,7 +158,7 @@ def test_a_member_that_does_not_sync_is_removed() -> None:
     d.sync(leader, d.group().generation, {})
     d.advance(30_000)
     assert list(d.group().members) == [leader]
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_second_rebalance_fails_waiting_sync_requests() -> None:
@@ -179,15 +179,15 @@ def test_a_repeated_join_returns_the_current_generation() -> None:
     same = d.join(other)
     assert same.response.generation_id == generation
     assert same.response.members == []
-    assert d.group().state is State.STABLE
+    assert d.group().state is ClassicGroupState.STABLE
     d.join(other, protocols={"range": b"other topics"})
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     d.join(leader)
-    assert d.group().state is State.COMPLETING
+    assert d.group().state is ClassicGroupState.COMPLETING
     twice = d.join(leader)
     assert twice.response.generation_id == generation + 1
     assert len(twice.response.members) == 2
-    assert d.group().state is State.COMPLETING
+    assert d.group().state is ClassicGroupState.COMPLETING
 
 
 def test_a_leader_that_joins_again_asks_for_a_rebalance() -> None:
@@ -226,7 +226,7 @@ def test_an_assignment_that_the_log_refuses_starts_another_rebalance() -> None:
     d.refuse = ErrorCode.UNKNOWN_SERVER_ERROR
     ticket = d.sync(leader, d.group().generation, {leader: b"x"})
     assert codes(ticket, waiting) == [ErrorCode.UNKNOWN_SERVER_ERROR] * 2
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_new_group_that_the_log_refuses_is_forgotten() -> None:
@@ -253,9 +253,9 @@ def test_when_the_last_member_is_gone_the_group_is_empty_and_the_log_says_so() -
     d = Harness()
     (leader,) = d.stable()
     assert d.leave((leader, None)) == [ErrorCode.NONE]
-    assert (d.group().state, d.group().generation) == (State.EMPTY, 2)
+    assert (d.group().state, d.group().generation) == (ClassicGroupState.EMPTY, 2)
     d.reload()
-    assert (d.group().state, d.group().generation) == (State.EMPTY, 2)
+    assert (d.group().state, d.group().generation) == (ClassicGroupState.EMPTY, 2)
     assert codes(d.join(leader)) == [ErrorCode.UNKNOWN_MEMBER_ID]
 
 
@@ -312,7 +312,7 @@ def static_pair(d: Harness) -> tuple[str, str]:
     generation = d.group().generation
     d.sync(other, generation, instance="b")
     d.sync(leader, generation, {leader: b"A", other: b"B"}, instance="a")
-    assert d.group().state is State.STABLE
+    assert d.group().state is ClassicGroupState.STABLE
     return leader, other
 
 
@@ -370,9 +370,9 @@ def test_a_static_member_with_another_protocol_causes_a_rebalance() -> None:
     d = Harness()
     static_pair(d)
     d.join(instance="b", protocols={"sticky": b"", "range": b""})
-    assert d.group().state is State.STABLE
+    assert d.group().state is ClassicGroupState.STABLE
     d.leave(("", "a"))
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_waiting_request_of_the_old_member_id_is_fenced() -> None:
@@ -424,14 +424,14 @@ def test_a_reload_keeps_a_group_stable_and_restarts_its_sessions() -> None:
     d.advance(9_000)
     d.reload()
     after = d.group()
-    assert after.state is State.STABLE
+    assert after.state is ClassicGroupState.STABLE
     assert (after.generation, after.protocol, after.leader_id) == (generation, "range", leader)
     assert list(after.members) == list(before.members)
     d.advance(9_999)
     assert d.heartbeat(leader, generation) == ErrorCode.NONE
     assert d.sync(other, generation).response.assignment == other.encode()
     d.advance(10_001)
-    assert d.group().state is State.EMPTY
+    assert d.group().state is ClassicGroupState.EMPTY
 
 
 def test_a_rebalance_under_way_is_forgotten_by_a_reload() -> None:
@@ -447,7 +447,7 @@ def test_a_group_that_is_too_large_after_a_reload_has_to_shrink() -> None:
     d.stable(3)
     d.settings = type(d.settings)(max_size=2, initial_rebalance_delay_ms=0)
     d.reload()
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     members = list(d.group().members)
     tickets = [d.join(each) for each in members]
     assert codes(*[p for p in tickets if p.done and p.response.error_code]) == [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from barnabas.server.coordinators.core.framing import decode_record
-from barnabas.server.coordinators.groups.classic.group import State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroupState
 from barnabas.server.coordinators.groups.record_types import GROUP_RECORDS
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.groups.committing import CONSUMER_META, commit, fetched
@@ -16,7 +16,7 @@ def test_during_a_rebalance_rejoined_members_count_against_the_maximum() -> None
     d = Harness(max_size=2)
     one, two = d.stable(2)
     d.join(one)
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     assert codes(d.join()) == [ErrorCode.MEMBER_ID_REQUIRED], "one of two has joined"
     # The new id is on the way: the phase goes on, and now both places are taken.
     assert not d.join(two).done
@@ -27,7 +27,7 @@ def test_an_empty_group_knows_no_member() -> None:
     d = Harness()
     (member,) = d.stable()
     d.leave((member, None))
-    assert d.group().state is State.EMPTY
+    assert d.group().state is ClassicGroupState.EMPTY
     assert d.heartbeat(member, d.group().generation) == ErrorCode.UNKNOWN_MEMBER_ID
     assert codes(d.join(member)) == [ErrorCode.UNKNOWN_MEMBER_ID]
     assert codes(d.sync(member, d.group().generation)) == [ErrorCode.UNKNOWN_MEMBER_ID]
@@ -101,11 +101,11 @@ def test_offsets_do_not_expire_while_a_group_rebalances() -> None:
     )
     commit(d, 1, member=leader, generation=1, topic="unread")
     d.new_member(protocols={"range": CONSUMER_META}, session_ms=1_800_000)
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     for _ in range(2):
         d.heartbeat(leader, 1)
         d.advance(600_000)
-    assert d.group().state is State.PREPARING
+    assert d.group().state is ClassicGroupState.PREPARING
     assert d.shard.state.offsets.get("g", "unread", 0) is not None
 
 

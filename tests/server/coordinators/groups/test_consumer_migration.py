@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from barnabas.server.coordinators.groups.classic.group import State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroupState
 from barnabas.server.coordinators.groups.consumer.embedded import read_assignment
 from barnabas.server.coordinators.groups.consumer.member import MemberState
 from barnabas.server.coordinators.groups.settings import ConsumerGroupSettings
@@ -40,7 +40,7 @@ def test_an_empty_consumer_group_becomes_a_classic_one() -> None:
     before = len(harness.log)
     [member] = harness.stable()
     assert "-ConsumerGroupMetadata" in harness.written(before)
-    assert harness.group().state is State.STABLE
+    assert harness.group().state is ClassicGroupState.STABLE
     harness.reload()
     assert list(harness.group().members) == [member]
 
@@ -99,7 +99,7 @@ def test_an_upgrade_during_a_rebalance_leaves_no_partition_without_a_reader() ->
     meta = {"range": subscription(["t"])}
     harness.join(instance="i", protocols=meta)
     harness.advance(0)
-    assert harness.group().state is State.COMPLETING
+    assert harness.group().state is ClassicGroupState.COMPLETING
     harness.note("new", harness.start("new", instance_id="i"))
     harness.live("new")
     assert harness.held("new") == [0, 1, 2, 3, 4, 5]
@@ -132,7 +132,7 @@ def test_a_group_that_cannot_be_upgraded_is_no_consumer_group(
     harness = MigrationHarness(consumer=consumer)
     harness.classic(**options)
     assert harness.start("new").error_code == ErrorCode.GROUP_ID_NOT_FOUND
-    assert harness.group().state is State.STABLE
+    assert harness.group().state is ClassicGroupState.STABLE
 
 
 def test_classic_members_are_reconciled_through_joins() -> None:
@@ -260,7 +260,7 @@ def test_the_last_member_of_the_new_protocol_leaves_a_classic_group() -> None:
     assert harness.written(before)[-2] == "-ConsumerGroupMetadata"
     group = harness.group()
     assert (group.generation, list(group.members)) == (epoch, [harness.owner, harness.idle])
-    assert group.state is State.PREPARING
+    assert group.state is ClassicGroupState.PREPARING
     one = harness.join(harness.owner, protocols=harness.meta)
     harness.join(harness.idle, protocols=harness.meta)
     assert one.response.generation_id == epoch + 1
@@ -326,7 +326,7 @@ def test_a_downgrade_cut_short_by_a_crash_still_rebalances() -> None:
     generation = joined[0].response.generation_id
     harness.sync(harness.owner, generation, {harness.owner: assignment({"t": [0]})})
     harness.reload()
-    assert harness.group().state is State.STABLE, "once is enough"
+    assert harness.group().state is ClassicGroupState.STABLE, "once is enough"
 
 
 def test_a_refused_downgrade_leaves_the_consumer_group_there() -> None:
@@ -337,7 +337,7 @@ def test_a_refused_downgrade_leaves_the_consumer_group_there() -> None:
     assert harness.consumers().epoch == epoch
     harness.beat("new", -1)
     assert list(harness.group().members) == [harness.owner, harness.idle]
-    assert harness.group().state is State.PREPARING
+    assert harness.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_fenced_last_member_leaves_a_classic_group() -> None:
@@ -347,7 +347,7 @@ def test_a_fenced_last_member_leaves_a_classic_group() -> None:
         for member in (harness.owner, harness.idle):
             if harness.shard.state.consumer("g") is not None:
                 harness.heartbeat(member, harness.member(member).epoch)
-    assert harness.group().state is State.PREPARING
+    assert harness.group().state is ClassicGroupState.PREPARING
 
 
 def test_no_downgrade_where_it_is_disabled() -> None:
@@ -372,12 +372,12 @@ def test_a_static_member_replaced_by_a_classic_one_downgrades_the_group() -> Non
     assert joined.error_code == ErrorCode.NONE
     group = harness.group()
     assert group.static_ids == {"i": joined.member_id}
-    assert (group.state, joined.generation_id) == (State.STABLE, group.generation)
+    assert (group.state, joined.generation_id) == (ClassicGroupState.STABLE, group.generation)
     sync = harness.sync(joined.member_id, joined.generation_id, instance="i").response
     found = read_assignment(bytes(sync.assignment))
     assert [list(each.partitions) for each in found.assigned_partitions] == [[0, 1, 2, 3, 4, 5]]
     harness.advance(0)
-    assert group.state is State.STABLE
+    assert group.state is ClassicGroupState.STABLE
     harness.reload()
     assert list(harness.group().members) == [joined.member_id]
 
@@ -388,7 +388,7 @@ def test_a_downgrade_with_a_stale_assignment_rebalances() -> None:
     harness.beat("a", -2, instance_id="i")
     harness.join(instance="i", protocols={"range": subscription(["u"])})
     harness.advance(0)
-    assert harness.group().state is State.PREPARING
+    assert harness.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_static_member_that_downgrades_the_group_reads_nothing_that_another_has() -> None:
@@ -402,7 +402,7 @@ def test_a_static_member_that_downgrades_the_group_reads_nothing_that_another_ha
     assert (joined.error_code, joined.generation_id) == (ErrorCode.NONE, epoch)
     sync = harness.sync(joined.member_id, joined.generation_id, instance="i").response
     assert (bool(sync.error_code), sync.assignment) == (True, b"")
-    assert harness.group().state is State.PREPARING
+    assert harness.group().state is ClassicGroupState.PREPARING
 
 
 def test_a_member_waiting_for_a_static_member_that_downgrades_is_not_forgotten() -> None:

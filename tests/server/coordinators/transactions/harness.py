@@ -12,7 +12,7 @@ from barnabas.server.coordinators.transactions.producers import refuse_init
 from barnabas.server.coordinators.transactions.record_types import TRANSACTION_RECORDS
 from barnabas.server.coordinators.transactions.settings import TransactionSettings
 from barnabas.server.coordinators.transactions.shard import TransactionShard
-from barnabas.server.coordinators.transactions.transaction import SendMarkers, State, Transaction
+from barnabas.server.coordinators.transactions.transaction import SendMarkers, Transaction, TxnState
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.add_partitions_to_txn_request import (
@@ -93,7 +93,7 @@ class Harness:
         """One that is there."""
         return self.shard.state.transactions[name]
 
-    def state(self) -> State:
+    def state(self) -> TxnState:
         """Of the transactional id `x`."""
         return self.transaction().state
 

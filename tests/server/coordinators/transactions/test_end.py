@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from barnabas.server.coordinators.transactions.shard import ABORT, AbortTimer
-from barnabas.server.coordinators.transactions.transaction import State
+from barnabas.server.coordinators.transactions.transaction import TxnState
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.transactions.harness import (
     BUMPING,
@@ -22,18 +22,18 @@ OUTCOMES = pytest.mark.parametrize("commit", [True, False])
 VERSIONS = pytest.mark.parametrize("version", [PLAIN, BUMPING])
 
 
-def in_state(state: State, version: int) -> tuple[Harness, Who]:
+def in_state(state: TxnState, version: int) -> tuple[Harness, Who]:
     """`x` in a state; the producer as the log has it."""
     d = Harness(version)
     who = d.begin()
-    if state is State.EMPTY:
+    if state is TxnState.EMPTY:
         return d, who
     d.add(who, version=version)
-    if state is State.ONGOING:
+    if state is TxnState.ONGOING:
         return d, who
-    commit = state in (State.PREPARE_COMMIT, State.COMPLETE_COMMIT)
+    commit = state in (TxnState.PREPARE_COMMIT, TxnState.COMPLETE_COMMIT)
     d.end(who, commit=commit, version=version)
-    if state in (State.COMPLETE_COMMIT, State.COMPLETE_ABORT):
+    if state in (TxnState.COMPLETE_COMMIT, TxnState.COMPLETE_ABORT):
         d.send()
     assert d.state() is state
     return d, Who(d.transaction().producer_id, d.transaction().epoch)
@@ -53,16 +53,16 @@ def test_an_unknown_id_or_another_producer_id(version: int, commit: bool) -> Non
 
 #: State -> (commit, abort) below EndTxn v5.
 PLAIN_TABLE = {
-    State.COMPLETE_COMMIT: (NONE, ITS),
-    State.COMPLETE_ABORT: (ITS, NONE),
-    State.PREPARE_COMMIT: (CONCURRENT, CONCURRENT),
-    State.PREPARE_ABORT: (CONCURRENT, CONCURRENT),
-    State.EMPTY: (ITS, ITS),
+    TxnState.COMPLETE_COMMIT: (NONE, ITS),
+    TxnState.COMPLETE_ABORT: (ITS, NONE),
+    TxnState.PREPARE_COMMIT: (CONCURRENT, CONCURRENT),
+    TxnState.PREPARE_ABORT: (CONCURRENT, CONCURRENT),
+    TxnState.EMPTY: (ITS, ITS),
 }
 
 
 @pytest.mark.parametrize("state", list(PLAIN_TABLE))
-def test_below_v5_what_is_not_ongoing_is_answered_by_its_outcome(state: State) -> None:
+def test_below_v5_what_is_not_ongoing_is_answered_by_its_outcome(state: TxnState) -> None:
     for commit, code in zip((True, False), PLAIN_TABLE[state], strict=True):
         d, who = in_state(state, PLAIN)
         written = len(d.log)
@@ -79,10 +79,10 @@ def test_below_v5_a_transaction_keeps_its_epoch(commit: bool) -> None:
     d.add(who, ("t", 0), ("u", 3), version=PLAIN)
     answer = d.end(who, commit=commit, version=PLAIN)
     assert (answer.error_code, answer.producer_id) == (NONE, -1)
-    assert d.state() is (State.PREPARE_COMMIT if commit else State.PREPARE_ABORT)
+    assert d.state() is (TxnState.PREPARE_COMMIT if commit else TxnState.PREPARE_ABORT)
     order = d.send()
     assert order == ("x", who.id, 0, commit, PLAIN, (("t", 0), ("u", 3)))
-    assert d.state() is (State.COMPLETE_COMMIT if commit else State.COMPLETE_ABORT)
+    assert d.state() is (TxnState.COMPLETE_COMMIT if commit else TxnState.COMPLETE_ABORT)
     assert not d.transaction().partitions
     assert d.transaction().epoch == 0
 
@@ -101,16 +101,16 @@ def test_from_v5_on_markers_and_producer_have_the_next_epoch(commit: bool) -> No
 
 #: State -> (abort repeated, abort now, commit repeated, commit now) from EndTxn v5 on; True: done.
 BUMPING_TABLE = {
-    State.EMPTY: (FENCED, True, FENCED, ITS),
-    State.COMPLETE_ABORT: (NONE, True, ITS, ITS),
-    State.COMPLETE_COMMIT: (ITS, True, NONE, ITS),
-    State.PREPARE_COMMIT: (CONCURRENT,) * 4,
-    State.PREPARE_ABORT: (CONCURRENT,) * 4,
+    TxnState.EMPTY: (FENCED, True, FENCED, ITS),
+    TxnState.COMPLETE_ABORT: (NONE, True, ITS, ITS),
+    TxnState.COMPLETE_COMMIT: (ITS, True, NONE, ITS),
+    TxnState.PREPARE_COMMIT: (CONCURRENT,) * 4,
+    TxnState.PREPARE_ABORT: (CONCURRENT,) * 4,
 }
 
 
 @pytest.mark.parametrize("state", list(BUMPING_TABLE))
-def test_from_v5_on_what_is_not_ongoing_is_answered_by_outcome_and_epoch(state: State) -> None:
+def test_from_v5_on_what_is_not_ongoing_is_answered_by_outcome_and_epoch(state: TxnState) -> None:
     asked = [(False, -1), (False, 0), (True, -1), (True, 0)]
     for (commit, back), expected in zip(asked, BUMPING_TABLE[state], strict=True):
         d, who = in_state(state, BUMPING)
@@ -118,10 +118,10 @@ def test_from_v5_on_what_is_not_ongoing_is_answered_by_outcome_and_epoch(state: 
         answer = d.end(Who(who.id, epoch + back), commit=commit)
         if expected is True:  # an empty abort
             assert (answer.error_code, answer.producer_epoch) == (NONE, epoch + 1)
-            assert d.state() is State.PREPARE_ABORT
+            assert d.state() is TxnState.PREPARE_ABORT
             assert d.transaction().start_ms == d.now.wall
             assert d.send().partitions == ()
-            assert d.state() is State.COMPLETE_ABORT
+            assert d.state() is TxnState.COMPLETE_ABORT
         else:
             assert answer.error_code == expected
             repeated = (who.id, epoch) if expected is NONE else (-1, -1)
@@ -172,7 +172,7 @@ def test_at_the_highest_epoch_of_all_fencing_and_abort_keep_it() -> None:
         d = Harness(version)
         d.add(d.at_epoch(32767), version=version)
         d.init()
-        assert d.state() is State.PREPARE_ABORT
+        assert d.state() is TxnState.PREPARE_ABORT
         assert d.transaction().epoch == 32767
         d.send()
         assert d.begin().id != FIRST_ID
@@ -192,7 +192,7 @@ def test_a_load_goes_on_with_the_markers_of_what_is_prepared(version: int, commi
     d.reload()
     assert d.orders == before
     d.send()
-    assert d.state() is (State.COMPLETE_COMMIT if commit else State.COMPLETE_ABORT)
+    assert d.state() is (TxnState.COMPLETE_COMMIT if commit else TxnState.COMPLETE_ABORT)
     d.reload()
     assert not d.orders
 
@@ -203,7 +203,7 @@ def test_a_refused_end_changes_nothing() -> None:
     d.add(who)
     d.refuse = ErrorCode.NOT_ENOUGH_REPLICAS
     assert d.end(who).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     assert not d.orders
     assert d.ended(who) == (who.id, 1)
 
@@ -215,11 +215,11 @@ def test_a_complete_record_that_is_refused_is_tried_again() -> None:
     d.end(who)
     d.refuse = ErrorCode.NOT_ENOUGH_REPLICAS
     d.send()
-    assert d.state() is State.PREPARE_COMMIT
+    assert d.state() is TxnState.PREPARE_COMMIT
     d.advance(99)
-    assert d.state() is State.PREPARE_COMMIT
+    assert d.state() is TxnState.PREPARE_COMMIT
     d.advance(1)
-    assert d.state() is State.COMPLETE_COMMIT
+    assert d.state() is TxnState.COMPLETE_COMMIT
 
 
 # -- known bugs of other systems -----------------------------------------------------------------
@@ -235,7 +235,7 @@ def test_old_bug_a_delayed_end_does_not_end_a_later_transaction() -> None:
             after = d.ended(who, commit=commit)
             d.add(after)
             assert d.end(who, commit=late).error_code == FENCED
-            assert d.state() is State.ONGOING
+            assert d.state() is TxnState.ONGOING
 
 
 def test_old_bug_markers_reported_late_do_not_complete_a_later_transaction() -> None:
@@ -248,7 +248,7 @@ def test_old_bug_markers_reported_late_do_not_complete_a_later_transaction() -> 
     d.add(after)
     d.end(after, commit=False)
     d.repeat(old)
-    assert d.state() is State.PREPARE_ABORT
+    assert d.state() is TxnState.PREPARE_ABORT
 
 
 # -- time ------------------------------------------------------------------------------------------
@@ -260,11 +260,11 @@ def test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced(ve
     who = d.begin(timeout_ms=15_000)
     d.add(who, version=version)
     d.advance(15_000)
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     d.advance(4_999)
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     d.advance(1)  # the second scan; they run every ten seconds
-    assert d.state() is State.PREPARE_ABORT
+    assert d.state() is TxnState.PREPARE_ABORT
     assert d.transaction().epoch == 1
     d.send()
     assert d.add(who) == [FENCED]
@@ -277,9 +277,9 @@ def test_a_transaction_begun_under_a_clock_that_was_ahead_times_out_all_the_same
     d.transaction().start_ms += 3_600_000
     for _ in range(6):
         d.advance(1_000)
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     d.advance(1_000)
-    assert d.state() is State.PREPARE_ABORT
+    assert d.state() is TxnState.PREPARE_ABORT
 
 
 def test_the_timeout_scan_repeats_and_aborts_many() -> None:
@@ -322,10 +322,10 @@ def test_without_a_free_producer_id_an_abort_waits_for_the_next_scan() -> None:
     d.add(d.at_epoch(32766))
     d.ids_at_hand = False
     d.advance(80_000)
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     d.ids_at_hand = True
     d.advance(10_000)
-    assert d.state() is State.PREPARE_ABORT
+    assert d.state() is TxnState.PREPARE_ABORT
 
 
 def test_an_unused_transactional_id_expires() -> None:
@@ -355,5 +355,5 @@ def test_use_keeps_a_transactional_id() -> None:
     d.advance(3_000_000)
     d.begin()
     d.advance(5_000_000)
-    assert d.state() is State.EMPTY
+    assert d.state() is TxnState.EMPTY
     assert d.transaction().updated_ms == START_MS + 3_000_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.coordinators.transactions.transaction import NO_EPOCH, UNLIMITED_MS, State
+from barnabas.server.coordinators.transactions.transaction import NO_EPOCH, UNLIMITED_MS, TxnState
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.server.coordinators.transactions.harness import BUMPING, FIRST_ID, PLAIN, Harness, Who
 
@@ -34,7 +34,7 @@ def test_two_phase_commit_has_to_be_enabled_and_then_knows_no_time_out() -> None
     assert d.transaction().timeout_ms == UNLIMITED_MS
     d.add(who)
     d.advance(1_000_000_000)
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
 
 
 def test_keeping_a_prepared_transaction_is_not_supported() -> None:
@@ -48,7 +48,7 @@ def test_an_unknown_id_gets_a_new_producer_id_with_epoch_0(version: int) -> None
     assert d.begin() == (FIRST_ID, 0)
     assert d.begin("y") == (FIRST_ID + 1, 0)
     d.reload()
-    assert d.state() is State.EMPTY
+    assert d.state() is TxnState.EMPTY
     assert d.transaction().epoch == 0
 
 
@@ -92,7 +92,7 @@ def test_an_ongoing_transaction_is_aborted_first_and_its_producer_fenced(version
     who = d.begin()
     d.add(who)
     assert d.init().error_code == ErrorCode.CONCURRENT_TRANSACTIONS
-    assert d.state() is State.PREPARE_ABORT
+    assert d.state() is TxnState.PREPARE_ABORT
     assert d.transaction().epoch == 1  # one bump in all, whatever the version
     assert d.end(who, commit=True, version=PLAIN).error_code == ErrorCode.PRODUCER_FENCED
     order = d.send()

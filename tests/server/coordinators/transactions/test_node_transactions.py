@@ -6,7 +6,7 @@ from collections.abc import MutableMapping
 
 import pytest
 
-from barnabas.server.coordinators.markers import Marker, MarkerWriter, Place
+from barnabas.server.coordinators.markers import Marker, MarkerWriter
 from barnabas.server.handlers.common import verification
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
@@ -17,6 +17,7 @@ from barnabas.wire.messages.produce_request import (
     TopicProduceData,
 )
 from barnabas.wire.messages.produce_response import ProduceResponse
+from barnabas.wire.partitions import TopicPartition
 from tests.server.calm import Session, calm
 from tests.server.config.levels import alter_node
 from tests.server.transacting import (
@@ -42,8 +43,8 @@ class Held:
         monkeypatch.setattr(MarkerWriter, "deliver", lambda *given: self._write(*given))
 
     async def _write(
-        self, writer: MarkerWriter, marker: Marker, places: tuple[Place, ...]
-    ) -> MutableMapping[Place, ErrorCode]:
+        self, writer: MarkerWriter, marker: Marker, places: tuple[TopicPartition, ...]
+    ) -> MutableMapping[TopicPartition, ErrorCode]:
         if self.holding:
             return dict.fromkeys(places, ErrorCode.NOT_ENOUGH_REPLICAS)
         return await writer.write(marker, places)
@@ -247,7 +248,7 @@ def test_old_bug_a_delayed_produce_of_a_plain_transaction_opens_no_hanging_one(
         assert await x.add("t") is NONE
         ask = verification.ask_coordinator
 
-        async def slow(*args: object, **kwargs: object) -> dict[Place, ErrorCode]:
+        async def slow(*args: object, **kwargs: object) -> dict[TopicPartition, ErrorCode]:
             found = await ask(*args, **kwargs)  # type: ignore[arg-type]
             assert await other.end(commit=False, version=PLAIN_END, who=x.who) is NONE
             assert await other.settled() == "CompleteAbort"

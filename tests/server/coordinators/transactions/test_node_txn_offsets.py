@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from barnabas.server.coordinators.markers import Place
 from barnabas.server.handlers import txn_offset_commit
 from barnabas.server.handlers.common import verification
 from barnabas.testing.sim.host import SimExecutor
@@ -40,6 +39,7 @@ from barnabas.wire.messages.write_txn_markers_request import (
     WriteTxnMarkersRequest,
 )
 from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersResponse
+from barnabas.wire.partitions import TopicPartition
 from tests.server.calm import Session, calm
 from tests.server.transacting import (
     GROUP,
@@ -64,7 +64,7 @@ async def mark(
     commit: bool = True,
     coordinator: int = 0,
     version: int = 0,
-    place: Place = ("t", 0),
+    place: TopicPartition = ("t", 0),
     api_version: int = 2,
 ) -> ErrorCode:
     """WriteTxnMarkers for one partition."""
@@ -166,7 +166,7 @@ def test_old_bug_a_delayed_plain_offset_commit_opens_no_hanging_transaction(
         ask = verification.ask_coordinator
         other = Transactor(Session(s.world, s.node))
 
-        async def slow(*args: object, **kwargs: object) -> dict[Place, ErrorCode]:
+        async def slow(*args: object, **kwargs: object) -> dict[TopicPartition, ErrorCode]:
             found = await ask(*args, **kwargs)  # type: ignore[arg-type]
             assert await other.end(commit=False, version=PLAIN_END, who=x.who) is NONE
             assert await other.settled() == "CompleteAbort"

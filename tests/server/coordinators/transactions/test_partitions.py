@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.server.coordinators.transactions.transaction import State
+from barnabas.server.coordinators.transactions.transaction import TxnState
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.transactions.harness import BUMPING, PLAIN, START_MS, Harness, Who
 
@@ -56,7 +56,7 @@ def test_the_first_partition_begins_the_transaction() -> None:
     who = d.begin()
     d.advance(50)
     assert d.add(who, ("t", 1), ("u", 0)) == [NONE, NONE]
-    assert d.state() is State.ONGOING
+    assert d.state() is TxnState.ONGOING
     assert d.transaction().start_ms == START_MS + 50
     d.advance(50)
     d.add(who, ("t", 2))

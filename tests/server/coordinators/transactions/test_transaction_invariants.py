@@ -19,7 +19,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from barnabas.server.coordinators.transactions.transaction import State
+from barnabas.server.coordinators.transactions.transaction import TxnState
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.transactions.harness import Harness, Who
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 PARTITIONS = range(3)
 TIMEOUT_MS = 60_000
 CHECK_MS = 10_000
-FINISHED = (State.EMPTY, State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
+FINISHED = (TxnState.EMPTY, TxnState.COMPLETE_COMMIT, TxnState.COMPLETE_ABORT)
 
 whom = strategies.integers(0, 3)
 part = strategies.sampled_from(PARTITIONS)

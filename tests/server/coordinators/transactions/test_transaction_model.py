@@ -27,7 +27,7 @@ from barnabas.server.coordinators.transactions.records.transaction_log_value imp
     PartitionsSchema,
     TransactionLogValue,
 )
-from barnabas.server.coordinators.transactions.transaction import SendMarkers, State
+from barnabas.server.coordinators.transactions.transaction import SendMarkers, TxnState
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.server.coordinators.transactions.harness import FIRST_ID, START_MS, Harness, Who
 from tests.server.coordinators.transactions.transaction_model import (
@@ -309,7 +309,7 @@ class AgainstModel(RuleBasedStateMachine):
         """ListTransactions and DescribeTransactions."""
         filters = Filters(frozenset(), frozenset(), longer_than_ms)
         listed = self.harness.shard.list_transactions(filters, self.harness.now)
-        names = {each.name.title().replace("_", ""): each for each in State}
+        names = {each.name.title().replace("_", ""): each for each in TxnState}
         ours = {(e.transactional_id, e.producer_id, names[e.transaction_state]) for e in listed}
         assert ours == self.model.listed(longer_than_ms)
         for name in NAMES:

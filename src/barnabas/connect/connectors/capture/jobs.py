@@ -33,7 +33,7 @@ class Named(Protocol):
 Tables: TypeAlias = Collection[Named]
 
 
-class Job(NamedTuple):
+class SnapshotJob(NamedTuple):
     """A table to read. `order` names the columns that `last` and `end` are values of."""
 
     oid: int | str
@@ -55,7 +55,7 @@ class Jobs:
     def __init__(self, stored: str | None) -> None:
         """From what `dump` gave."""
         state: dict[str, Any] = json.loads(stored) if stored else {"paused": False, "jobs": []}
-        self.queue = [Job(**each) for each in state["jobs"]]
+        self.queue = [SnapshotJob(**each) for each in state["jobs"]]
         self.paused: bool = state["paused"]
 
     def dump(self) -> str | None:
@@ -64,7 +64,7 @@ class Jobs:
         jobs = [job._asdict() | (blank if job.secret else {}) for job in self.queue]
         return json.dumps({"paused": self.paused, "jobs": jobs}) if jobs or self.paused else None
 
-    def add(self, job: Job) -> None:
+    def add(self, job: SnapshotJob) -> None:
         """A job for the same rows starts over."""
         same = job.oid, job.condition
         if any(each.oid == job.oid and not each.repeats for each in self.queue):
@@ -81,7 +81,7 @@ class Jobs:
                     each.get(f"{key}_{n}") or None
                     for n in ("additional_condition", "surrogate_key")
                 )
-                self.add(Job(oid, True, condition, surrogate))
+                self.add(SnapshotJob(oid, True, condition, surrogate))
 
     def obey(self, kind: str, data: str | None, tables: Tables) -> str:
         """Carry out one of Debezium's signals, and say what was done. Raises `ValueError`."""
@@ -109,7 +109,7 @@ class Jobs:
             _matching(str(each.get("data-collection", "")), tables)  # or its filter would be lost
         surrogate = fields.get("surrogate-key")
         for job in [
-            Job(info.oid, True, _condition(fields, info), surrogate and str(surrogate))
+            SnapshotJob(info.oid, True, _condition(fields, info), surrogate and str(surrogate))
             for info in chosen
         ]:
             self.add(job)

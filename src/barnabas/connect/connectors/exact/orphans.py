@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from barnabas.connect.connector import Offsets, SinkContext
 from barnabas.connect.connectors.exact.rows import missing_value
 from barnabas.connect.connectors.exact.tables import Change
-from barnabas.connect.records import Record, TopicPartition
+from barnabas.connect.records import Record
+from barnabas.wire.partitions import TopicPartition
 
 QUIET_MS: Final = 5000
 """No delete follows if the partition has had no record for this long."""

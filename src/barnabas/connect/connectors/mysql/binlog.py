@@ -31,7 +31,7 @@ Event: TypeAlias = tuple[int, int, int, int, bytes]
 A plain tuple, since large transactions are written to a file with `marshal`."""
 
 
-class Place(NamedTuple):
+class BinlogPosition(NamedTuple):
     """A place in one server's log. Later places are greater."""
 
     number: int
@@ -39,9 +39,9 @@ class Place(NamedTuple):
     file: str
 
     @staticmethod
-    def of(file: str, pos: int) -> Place:
+    def of(file: str, pos: int) -> BinlogPosition:
         """Raises `ValueError` for a name that does not end in a number."""
-        return Place(int(file.rpartition(".")[2]), pos, file)
+        return BinlogPosition(int(file.rpartition(".")[2]), pos, file)
 
     def __str__(self) -> str:
         return f"{self.file}:{self.pos}"

@@ -21,7 +21,7 @@ from barnabas.connect.connectors.mysql.columns import Name, TableInfo
 from barnabas.connect.connectors.mysql.connection import WAY_OUT
 from barnabas.connect.connectors.mysql.history import History, read_statement
 from barnabas.connect.connectors.mysql.incremental import IncrementalReader
-from barnabas.connect.connectors.mysql.position import Progress
+from barnabas.connect.connectors.mysql.position import BinlogProgress
 from barnabas.connect.connectors.mysql.schema_changes import SchemaChanges
 from barnabas.connect.connectors.mysql.server import Server
 from barnabas.connect.connectors.mysql.statements import Statement
@@ -41,7 +41,7 @@ def undecodable(file: str, event: Event, error: Exception) -> ConnectError:
 class Changes:
     """`progress` must be set before the first record is made."""
 
-    progress: Progress
+    progress: BinlogProgress
     ending: list[Record]
     """The END of the transaction whose `records` have just run out. It goes with the commit."""
 

@@ -18,7 +18,7 @@ from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.mysql import binlog
-from barnabas.connect.connectors.mysql.binlog import HEADER, Event, Place, packed_integer
+from barnabas.connect.connectors.mysql.binlog import HEADER, BinlogPosition, Event, packed_integer
 from barnabas.connect.connectors.mysql.gtids import Gtids, MySqlGtids
 from barnabas.connect.connectors.mysql.settings import SSL_MODES
 from barnabas.connect.connectors.sql import failures
@@ -245,7 +245,7 @@ class Dump(Connection):
     """
 
     def __init__(
-        self, config: Config, context: Context, start: Place | Gtids, server_id: int = 0
+        self, config: Config, context: Context, start: BinlogPosition | Gtids, server_id: int = 0
     ) -> None:
         super().__init__(config, context)
         self.file, self.pos, self.created, self.ended = "", 0, 0, False
@@ -258,7 +258,7 @@ class Dump(Connection):
         if self.is_mariadb:
             flags |= _WITH_STATEMENTS * config["include.query"]
             settings.append("@mariadb_slave_capability = 4")
-            if not isinstance(start, Place):
+            if not isinstance(start, BinlogPosition):
                 settings.append(f"@slave_connect_state = '{start}'")
         self.rows(f"SET {', '.join(settings)}")
         if isinstance(start, MySqlGtids):
@@ -266,7 +266,7 @@ class Dump(Connection):
             fields = flags | _THROUGH_GTID, server_id, 0, 4, len(known)
             self.send(_DUMP_BY_GTID, struct.pack("<HIIQI", *fields) + known)
         else:
-            file, pos = (start.file, start.pos) if isinstance(start, Place) else ("", 4)
+            file, pos = (start.file, start.pos) if isinstance(start, BinlogPosition) else ("", 4)
             self.send(_DUMP, struct.pack("<IHI", pos, flags, server_id) + file.encode())
 
     def read(self, wait_s: float) -> Event | None:

@@ -8,7 +8,7 @@ from contextlib import closing
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.mysql import binlog
-from barnabas.connect.connectors.mysql.binlog import Event, Place
+from barnabas.connect.connectors.mysql.binlog import BinlogPosition, Event
 from barnabas.connect.connectors.mysql.columns import Name
 from barnabas.connect.connectors.mysql.connection import WAY_OUT, Dump
 from barnabas.connect.connectors.mysql.gtids import Gtids
@@ -33,10 +33,10 @@ class History:
 
     def __init__(self, config: Config, context: Context, server: Server) -> None:
         self._config, self._context, self._server = config, context, server
-        self._altered: dict[Name, Place] = {}
-        self._searched: Place | None = None
+        self._altered: dict[Name, BinlogPosition] = {}
+        self._searched: BinlogPosition | None = None
 
-    def _events(self, start: Place | Gtids) -> Iterator[tuple[Event, Dump]]:
+    def _events(self, start: BinlogPosition | Gtids) -> Iterator[tuple[Event, Dump]]:
         with closing(Dump(self._config, self._context, start)) as dump:
             while not dump.ended:
                 if self._context.stopping.is_set():
@@ -44,14 +44,14 @@ class History:
                 if event := dump.read(1):
                     yield event, dump
 
-    def created(self, start: Place | Gtids) -> int:
+    def created(self, start: BinlogPosition | Gtids) -> int:
         """The time of the file that the log goes on in. Raises `LogGone` if it can't go on."""
         return next((dump.created for _, dump in self._events(start) if dump.created), 0)
 
-    def find_prepared(self, xid: bytes, commit: Place) -> Spool:
+    def find_prepared(self, xid: bytes, commit: BinlogPosition) -> Spool:
         """The events of the XA transaction that commits at this place."""
         for file in reversed(self._server.files()):
-            if (start := Place.of(file, 4)) > commit:
+            if (start := BinlogPosition.of(file, 4)) > commit:
                 continue
             with closing(Assembler(lambda _xid, _place: Spool())) as assembler:
                 for event, dump in self._events(start):
@@ -65,13 +65,13 @@ class History:
             f"an XA transaction commits at {commit}, and the server has purged its rows. {WAY_OUT}"
         )
 
-    def is_altered_after(self, name: Name, place: Place) -> bool:
+    def is_altered_after(self, name: Name, place: BinlogPosition) -> bool:
         """Whether the catalog, as it was read before this call, may differ from the table then."""
         for event, dump in self._events(self._searched or place):
             if event[0] in STATEMENTS:
                 statement = read_statement(self._server, event)[0]
                 if statement.kind in ("create", "alter", "rename", "drop"):
-                    here = Place.of(dump.file, dump.pos)
+                    here = BinlogPosition.of(dump.file, dump.pos)
                     self._altered |= dict.fromkeys((*statement.tables, *statement.former), here)
-        self._searched = Place.of(dump.file, dump.pos)
+        self._searched = BinlogPosition.of(dump.file, dump.pos)
         return self._altered.get(name, place) > place

@@ -15,15 +15,15 @@ from typing import Any, Final, NamedTuple
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
-from barnabas.connect.connectors.capture.jobs import Job, Jobs
+from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.capture.output import Facts, read_events
-from barnabas.connect.connectors.mysql.binlog import Place
+from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.cells import selected, text_reader
 from barnabas.connect.connectors.mysql.columns import INTEGERS, Column, Name, TableInfo, quoted
 from barnabas.connect.connectors.mysql.connection import explain, literal, pymysql
 from barnabas.connect.connectors.mysql.gtids import covers
-from barnabas.connect.connectors.mysql.position import Progress
+from barnabas.connect.connectors.mysql.position import BinlogProgress
 from barnabas.connect.connectors.mysql.server import Server
 from barnabas.connect.connectors.mysql.snapshots import select_list
 from barnabas.connect.connectors.mysql.statements import statement_of
@@ -65,12 +65,12 @@ def bound(order: Sequence[Column], sign: str, values: Sequence[str]) -> str:
 class _Chunk(NamedTuple):
     """`rows` are found by their cells of the columns `identity`. `following` is None after the last."""
 
-    job: Job
-    following: Job | None
+    job: SnapshotJob
+    following: SnapshotJob | None
     table: Table
     identity: Sequence[str]
     rows: dict[tuple[Any, ...], list[Cells]]
-    end_of_log: Place
+    end_of_log: BinlogPosition
 
 
 def _identities(table: Table, names: Sequence[str], rows: Iterable[Cells]) -> list[tuple[Any, ...]]:
@@ -96,7 +96,7 @@ class IncrementalReader:
         self._types, self._facts_of = types, facts_of
         self.chunk: _Chunk | None = None
 
-    def read(self, progress: Progress) -> None:
+    def read(self, progress: BinlogProgress) -> None:
         """Read the next chunk, if one is due and the table is free."""
         jobs, server = self._jobs, self._server
         if self.chunk is not None or jobs.paused or not jobs.queue:
@@ -123,7 +123,7 @@ class IncrementalReader:
         self._context.log.error(text, name.full_name, reason)
         self._jobs.queue.pop(0)
 
-    def _begin(self, progress: Progress) -> str | None:
+    def _begin(self, progress: BinlogProgress) -> str | None:
         """Open a transaction, and return the end of its queries; None if it would see too little.
 
         A commit is in the log before it shows. Without GTIDs only its row locks tell of that.
@@ -144,7 +144,7 @@ class IncrementalReader:
             return " FOR SHARE NOWAIT"
         return "" if covers(executed, progress.gtids) else None
 
-    def _read(self, job: Job, name: Name, suffix: str) -> _Chunk:
+    def _read(self, job: SnapshotJob, name: Name, suffix: str) -> _Chunk:
         server = self._server
         server.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")  # no DDL can change it from here on
         if not server.captures(name) or (info := server.describe(name)) is None:
@@ -197,7 +197,7 @@ class IncrementalReader:
             except ValueError:  # the change is older than some DDL, so the chunk is read again
                 self.chunk = None
 
-    def reached(self, place: Place) -> list[Record]:
+    def reached(self, place: BinlogPosition) -> list[Record]:
         """The chunk, if the stream has passed all that it sees."""
         chunk, queue = self.chunk, self._jobs.queue
         if chunk is None or place < chunk.end_of_log:
@@ -213,7 +213,7 @@ class IncrementalReader:
         return read_events(self._context, chunk.table, rows, facts)
 
 
-def _order_of(info: TableInfo, job: Job, table: Table) -> list[Column]:
+def _order_of(info: TableInfo, job: SnapshotJob, table: Table) -> list[Column]:
     """The columns by which the table is cut into chunks. Raises `ValueError`."""
     names = (job.surrogate,) if job.surrogate else info.key or table.key
     usable = {each.name: each for each in info.columns if not each.nullable}

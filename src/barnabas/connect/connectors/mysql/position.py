@@ -12,13 +12,13 @@ import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from barnabas.connect.connectors.mysql.binlog import Place
+from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.gtids import Gtids, covers
 from barnabas.connect.connectors.mysql.transactions import Transaction
 from barnabas.connect.records import Position
 
 
-class Log(NamedTuple):
+class ServerBinlog(NamedTuple):
     """A server's log. `created` is the time of the offset's file there, or 0 if it has none."""
 
     server: str
@@ -28,7 +28,7 @@ class Log(NamedTuple):
     purged: Gtids | None = None
 
 
-def mismatch(stored: Position, gtids: Gtids | None, log: Log) -> str | None:
+def mismatch(stored: Position, gtids: Gtids | None, log: ServerBinlog) -> str | None:
     """Why streaming can't go on from a stored offset without a gap; None if it can.
 
     `gtids` are the offset's, if the server uses them. An offset without `server` is Debezium's.
@@ -59,7 +59,7 @@ def mismatch(stored: Position, gtids: Gtids | None, log: Log) -> str | None:
     return None
 
 
-class Progress:
+class BinlogProgress:
     """Follows the stream, and says which rows are new."""
 
     def __init__(
@@ -67,11 +67,11 @@ class Progress:
     ) -> None:
         """`sent` is what `dump_sent` gave. Raises one of `MALFORMED`."""
         self.place, self.gtids, self._server = (
-            Place.of(stored["file"], int(stored["pos"])),
+            BinlogPosition.of(stored["file"], int(stored["pos"])),
             gtids,
             server,
         )
-        self.last_commit: Place | None = None
+        self.last_commit: BinlogPosition | None = None
         self._sent: dict[str, dict[str, int]] = json.loads(sent or "{}")
         self._seen: dict[str, int] = {}
         self._counts: dict[str, int] = {}
@@ -98,7 +98,7 @@ class Progress:
         last, row = self._skips
         return max(sent - before, count if event < last else row if event == last else 0)
 
-    def commit(self, transaction: Transaction, end: Place, created: int) -> None:
+    def commit(self, transaction: Transaction, end: BinlogPosition, created: int) -> None:
         """All of it has been sent."""
         del self._sent[transaction.id]
         if self.gtids is not None and transaction.gtid:
@@ -108,7 +108,7 @@ class Progress:
         self.last_commit, self.place = end, end
         self._notes = {"server": self._server, "created": created}
 
-    def advance(self, place: Place, created: int) -> None:
+    def advance(self, place: BinlogPosition, created: int) -> None:
         """The server has sent all before this place, and no transaction is open."""
         if "event" not in self._notes or place > self.place:
             self.place, self._notes = place, {"server": self._server, "created": created}

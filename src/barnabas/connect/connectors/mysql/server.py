@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.selection import Selection
-from barnabas.connect.connectors.mysql.binlog import Place
+from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.columns import (
     NOW,
     Declared,
@@ -53,7 +53,7 @@ _CHARACTERS: Final = {
 class Status(NamedTuple):
     """The end of the log. `gtids` is None if the server does not give each transaction one."""
 
-    place: Place
+    place: BinlogPosition
     gtids: Gtids | None
 
 
@@ -108,13 +108,13 @@ class Server(Connection):
             file, pos, *_ = self._log_status()
         else:
             file, pos, _, _, text = self._log_status()
-        return Status(Place.of(file, int(pos)), self.gtids(text))
+        return Status(BinlogPosition.of(file, int(pos)), self.gtids(text))
 
     def gtids(self, text: str) -> Gtids | None:
         """A set of this server's kind."""
         return parse_gtids(text, mariadb=self.is_mariadb) if self.has_gtids else None
 
-    def status_at(self, place: Place) -> Status:
+    def status_at(self, place: BinlogPosition) -> Status:
         """For any place of MariaDB, and for the start of MySQL's oldest file."""
         what = (
             f"BINLOG_GTID_POS({literal(place.file)}, {place.pos})"
@@ -123,10 +123,12 @@ class Server(Connection):
         )
         return Status(place, self.gtids(self.rows(f"SELECT {what}")[0][0] or ""))
 
-    def snapshot_place(self) -> Place:
+    def snapshot_place(self) -> BinlogPosition:
         """The place that MariaDB's open consistent snapshot stands for."""
         found = {k.lower(): v for k, v in self.rows("SHOW STATUS LIKE 'binlog_snapshot_%'")}
-        return Place.of(found["binlog_snapshot_file"], int(found["binlog_snapshot_position"]))
+        return BinlogPosition.of(
+            found["binlog_snapshot_file"], int(found["binlog_snapshot_position"])
+        )
 
     def files(self) -> dict[str, int]:
         """The log's files with their sizes, oldest first."""

@@ -23,7 +23,7 @@ from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
 from barnabas.connect.connectors.capture.source import CaptureSource
-from barnabas.connect.connectors.mysql.binlog import MALFORMED, Place
+from barnabas.connect.connectors.mysql.binlog import MALFORMED, BinlogPosition
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
 from barnabas.connect.connectors.mysql.connection import (
     WAY_OUT,
@@ -35,7 +35,7 @@ from barnabas.connect.connectors.mysql.connection import (
     tls_options,
 )
 from barnabas.connect.connectors.mysql.gtids import Gtids, parse_gtids
-from barnabas.connect.connectors.mysql.position import Log, Progress, mismatch
+from barnabas.connect.connectors.mysql.position import BinlogProgress, ServerBinlog, mismatch
 from barnabas.connect.connectors.mysql.server import NO_RIGHT, Server, Status
 from barnabas.connect.connectors.mysql.settings import (
     CONVERTER_KEYS,
@@ -90,7 +90,9 @@ class MySqlSource(CaptureSource):
             plain = {name: value for name, value in offset.items() if not is_packed(value)}
             try:
                 text = offset.get("gtids") or ""
-                Progress(offset, parse_gtids(text, mariadb=":" not in text), plain.get("sent"), "")
+                BinlogProgress(
+                    offset, parse_gtids(text, mariadb=":" not in text), plain.get("sent"), ""
+                )
                 Jobs(plain.get("incremental"))
             except (*MALFORMED, TypeError, AttributeError):
                 raise ConnectError(
@@ -165,7 +167,7 @@ class MySqlSource(CaptureSource):
             # keeps the deletes of rows that an interrupted snapshot has sent.
             sent = None if snapshot else self._large["sent"].load()
             position = {**stored, "event": 0, "row": 0} if snapshot else stored
-            self._progress = Progress(position, self._gtids_of(stored), sent, server.identity)
+            self._progress = BinlogProgress(position, self._gtids_of(stored), sent, server.identity)
         else:
             self._progress = self._progress_at(
                 snapshot.status if snapshot else self._first_status()
@@ -180,13 +182,13 @@ class MySqlSource(CaptureSource):
     def _first_status(self) -> Status:
         server = self._server
         if self._mode == "never":
-            return server.status_at(Place.of(next(iter(server.files())), 4))
+            return server.status_at(BinlogPosition.of(next(iter(server.files())), 4))
         return server.status_at(server.status().place) if server.is_mariadb else server.status()
 
-    def _progress_at(self, status: Status) -> Progress:
+    def _progress_at(self, status: Status) -> BinlogProgress:
         place, identity = status.place, self._server.identity
         origin = {"server": identity, "created": self._changes.history.created(place)}
-        return Progress(
+        return BinlogProgress(
             {"file": place.file, "pos": place.pos, **origin}, status.gtids, None, identity
         )
 
@@ -196,14 +198,16 @@ class MySqlSource(CaptureSource):
     def _mismatch(self, stored: Position) -> str | None:
         server, history = self._server, self._changes.history
         try:
-            gtids, place = self._gtids_of(stored), Place.of(stored["file"], stored["pos"])
+            gtids, place = self._gtids_of(stored), BinlogPosition.of(stored["file"], stored["pos"])
         except (ValueError, KeyError):
             return "the stored offset is from another kind of server"
         files = server.files()
         created = history.created(place._replace(pos=4)) if place.file in files else 0
         purged = None if server.is_mariadb else server.status_at(place).gtids
         if reason := mismatch(
-            stored, gtids, Log(server.identity, files, created, server.status().gtids, purged)
+            stored,
+            gtids,
+            ServerBinlog(server.identity, files, created, server.status().gtids, purged),
         ):
             return reason
         try:
@@ -345,7 +349,7 @@ class MySqlSource(CaptureSource):
                     if len(records) >= size or monotonic_ms() >= deadline_ms:
                         return records
                 records += changes.ending
-                progress.commit(transaction, Place.of(dump.file, dump.pos), dump.created)
+                progress.commit(transaction, BinlogPosition.of(dump.file, dump.pos), dump.created)
                 self._sending = None
             if (event := dump.read(wait_s)) is None:
                 break
@@ -357,7 +361,7 @@ class MySqlSource(CaptureSource):
             if ended is not None:
                 self._sending = ended, changes.records(ended)
             elif assembler.open is None and dump.created:
-                progress.advance(Place.of(dump.file, dump.pos), dump.created)
+                progress.advance(BinlogPosition.of(dump.file, dump.pos), dump.created)
         return records
 
     def _heartbeat(self, now: int) -> list[Record]:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
-from barnabas.connect.connectors.mysql.binlog import Place
+from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.cells import Reader, log_reader
 from barnabas.connect.connectors.mysql.columns import (
     Column,
@@ -71,14 +71,16 @@ class Tables:
             captured, signals = self._server.captures(name), name.full_name == self._signals
             mapped = None
             if captured or signals:
-                info, readers = self._read(name, body, Place.of(file, pos))
+                info, readers = self._read(name, body, BinlogPosition.of(file, pos))
                 mapped = Mapped(
                     name, readers, self._types.table(info) if captured else None, signals
                 )
             self._known[key] = mapped
         return self._known[key]
 
-    def _read(self, name: Name, body: bytes, place: Place) -> tuple[TableInfo, list[Reader]]:
+    def _read(
+        self, name: Name, body: bytes, place: BinlogPosition
+    ) -> tuple[TableInfo, list[Reader]]:
         server = self._server
         server.check_unversioned(name)
         if name not in self._earlier:
@@ -137,7 +139,7 @@ class Tables:
         return self._earlier.get(name)
 
     def _unchanged(
-        self, name: Name, found: TableMap, now: TableInfo | None, place: Place
+        self, name: Name, found: TableMap, now: TableInfo | None, place: BinlogPosition
     ) -> TableInfo:
         """For a map from before `binlog_row_metadata=FULL`, as when Debezium has read up to here."""
         if (

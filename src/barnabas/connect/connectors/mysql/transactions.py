@@ -20,7 +20,7 @@ from typing import IO, Any, Final
 import cramjam
 
 from barnabas.connect.connectors.mysql import binlog
-from barnabas.connect.connectors.mysql.binlog import HEADER, Event, Place, Start
+from barnabas.connect.connectors.mysql.binlog import HEADER, BinlogPosition, Event, Start
 
 _IN_MEMORY: Final = 4 << 20
 _STARTS: Final = (binlog.GTID, binlog.ANONYMOUS_GTID, binlog.TAGGED_GTID, binlog.MARIADB_GTID)
@@ -106,7 +106,7 @@ class Transaction:
 class Assembler:
     """`find_prepared` looks for an XA transaction that was prepared before the first event."""
 
-    def __init__(self, find_prepared: Callable[[bytes, Place], Spool]) -> None:
+    def __init__(self, find_prepared: Callable[[bytes, BinlogPosition], Spool]) -> None:
         self._find_prepared = find_prepared
         self.open: Transaction | None = None
         self.prepared: dict[bytes, Spool] = {}
@@ -172,7 +172,9 @@ class Assembler:
             )
         elif text.startswith(b"XA COMMIT "):
             found = self.prepared.pop(text[10:], None)
-            current.events = found or self._find_prepared(text[10:], Place.of(*current.place))
+            current.events = found or self._find_prepared(
+                text[10:], BinlogPosition.of(*current.place)
+            )
             current.begin = self.open = None
             return current
         elif text == b"ROLLBACK" or text.startswith(b"XA ROLLBACK "):

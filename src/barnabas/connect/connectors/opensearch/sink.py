@@ -38,10 +38,11 @@ from barnabas.connect.connectors.opensearch.settings import (
 )
 from barnabas.connect.connectors.opensearch.versions import Versions, current_version
 from barnabas.connect.errors import ConnectError, DataError, MismatchError, RetriableError
-from barnabas.connect.records import Batch, Record, TopicPartition
+from barnabas.connect.records import Batch, Record
 from barnabas.host.clock import monotonic_ms
 from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.lineage import Kinship
+from barnabas.wire.partitions import TopicPartition
 
 _DEAD_LETTERS: Final = "errors.deadletterqueue.topic.name"
 _LONGEST_WAIT_MS: Final = 10_000

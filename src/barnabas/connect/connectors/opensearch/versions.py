@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from barnabas.connect.connector import Offsets
 from barnabas.connect.connectors.opensearch.documents import Write
-from barnabas.connect.records import TopicPartition
+from barnabas.wire.partitions import TopicPartition
 
 MAX_WAITING: Final = 100_000
 """Bounds memory when a whole topic is read again. Further records count as repeated."""

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple
 
-from barnabas.connect.connectors.capture.jobs import Job
+from barnabas.connect.connectors.capture.jobs import SnapshotJob
 from barnabas.connect.connectors.postgres.tables import TableInfo, literal, quoted
 
 _XIDS: Final = 1 << 32
@@ -53,7 +53,7 @@ class Streamed:
         return True
 
 
-def order_of(info: TableInfo, job: Job, key: Sequence[str]) -> tuple[str, ...]:
+def order_of(info: TableInfo, job: SnapshotJob, key: Sequence[str]) -> tuple[str, ...]:
     """The columns by which the table is cut into chunks. Raises `ValueError`."""
     names = (job.surrogate,) if job.surrogate else info.primary_key or tuple(key)
     if not names or not {a.name for a in info.attributes if a.not_null}.issuperset(names):
@@ -68,7 +68,7 @@ def end_query(info: TableInfo, order: Sequence[str]) -> str:
 
 
 def chunk_query(
-    info: TableInfo, job: Job, order: Sequence[str], size: int, needed: Container[str]
+    info: TableInfo, job: SnapshotJob, order: Sequence[str], size: int, needed: Container[str]
 ) -> str:
     """The next rows, each followed by its `order` columns. The server compares the keys."""
     columns = ", ".join(map(quoted, order))

@@ -107,7 +107,7 @@ class Diverged(Exception):
     """The log before the stored offset is not the log that was read."""
 
 
-class Progress:
+class WalProgress:
     """Follows the stream, and says which changes are new.
 
     The stream begins at the slot's position, which may be before the stored offset. That stretch is

@@ -9,7 +9,7 @@ from barnabas.connect.change_events import REPEAT_HEADER
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
-from barnabas.connect.connectors.capture.jobs import Job, Jobs
+from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.capture.output import Facts, marked, read_events
 from barnabas.connect.connectors.capture.selection import OVERRIDES, select_overrides
@@ -112,8 +112,8 @@ def _lock(catalog: Catalog, tables: Sequence[TableInfo]) -> None:
 class _Chunk(NamedTuple):
     """Rows that wait for their place in the stream. `following` is None after the last."""
 
-    job: Job
-    following: Job | None
+    job: SnapshotJob
+    following: SnapshotJob | None
     table: Table
     rows: list[Cells]
     visibility: Visibility
@@ -155,7 +155,7 @@ class IncrementalReader:
                 raise reason from None
             self._give_up(job, info, str(reason))
 
-    def _give_up(self, job: Job, info: TableInfo, reason: str) -> None:
+    def _give_up(self, job: SnapshotJob, info: TableInfo, reason: str) -> None:
         """A bad signal stays in the log, so it must not stop the task."""
         text = f"the rows of {info.full_name} can't be read: {reason}"
         if not job.signalled:
@@ -163,7 +163,7 @@ class IncrementalReader:
         self._context.log.error("The incremental snapshot has failed: %s", text)
         self._jobs.queue.pop(0)
 
-    def _read(self, job: Job, info: TableInfo, published: Published) -> _Chunk | None:
+    def _read(self, job: SnapshotJob, info: TableInfo, published: Published) -> _Chunk | None:
         catalog = self._catalog
         visibility = Visibility.parse(catalog.rows("SELECT txid_current_snapshot()::text")[0][0])
         # A table that has just changed waits for the review, which checks its masks.

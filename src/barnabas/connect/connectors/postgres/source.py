@@ -15,7 +15,12 @@ from barnabas import __version__
 from barnabas.connect.config import BARNABAS, JAVA, Config, matches
 from barnabas.connect.connector import Context, Polled, SourceOffsets
 from barnabas.connect.connectors.capture.events import Table, times
-from barnabas.connect.connectors.capture.jobs import DEBEZIUMS_JOBS, Job, Jobs, snapshot_is_due
+from barnabas.connect.connectors.capture.jobs import (
+    DEBEZIUMS_JOBS,
+    Jobs,
+    SnapshotJob,
+    snapshot_is_due,
+)
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells
 from barnabas.connect.connectors.capture.large_offsets import PART, LargeField, is_packed
 from barnabas.connect.connectors.capture.notices import Notices
@@ -41,9 +46,9 @@ from barnabas.connect.connectors.postgres.pgoutput import Change, Truncate
 from barnabas.connect.connectors.postgres.position import (
     Diverged,
     Origin,
-    Progress,
     Server,
     Slot,
+    WalProgress,
     has_position,
     mismatch,
 )
@@ -137,7 +142,7 @@ class PostgresSource(CaptureSource):
                 raise ConnectError("an offset must be null or have an integer 'lsn_commit'")
             try:
                 plain = {name: value for name, value in offset.items() if not is_packed(value)}
-                Progress(offset, 0, ""), Jobs(plain.get("incremental"))
+                WalProgress(offset, 0, ""), Jobs(plain.get("incremental"))
                 load_layouts(plain.get("tables", ""))
             except (ValueError, TypeError, KeyError, AttributeError):
                 raise ConnectError(
@@ -219,7 +224,7 @@ class PostgresSource(CaptureSource):
                 "the stored offset is from a snapshot of another database, or from before an "
                 "upgrade; reset the connector's offsets, or choose another topic.prefix"
             )
-        self._progress = Progress({}, self._catalog.end_of_log(), "")
+        self._progress = WalProgress({}, self._catalog.end_of_log(), "")
         if (slot := self._catalog.slot()) and slot.reader is None:
             self.context.log.warning(
                 "snapshot.mode=initial_only does not read the slot %s. It keeps the log until it "
@@ -282,7 +287,7 @@ class PostgresSource(CaptureSource):
         # With an older slot the log is replayed over the snapshot. That keeps the deletes of rows
         # that an interrupted snapshot has sent.
         position = {**stored, "lsn_tx": None, "txId": None} if due else stored
-        self._progress = Progress(position, slot.confirmed, self._publication.name)
+        self._progress = WalProgress(position, slot.confirmed, self._publication.name)
         self._slot = slot
         self._review()
         self._jobs.take_over(stored.get(DEBEZIUMS_JOBS) or "", self._captured.values())
@@ -370,7 +375,11 @@ class PostgresSource(CaptureSource):
         self._review_ms = monotonic_ms() + max(REVIEW_MS, 100 * (monotonic_ms() - began))
 
     def _resend(self, info: TableInfo, why: str, *, repeats: bool) -> None:
-        name, log, job = info.full_name, self.context.log, Job(info.oid, False, repeats=repeats)
+        name, log, job = (
+            info.full_name,
+            self.context.log,
+            SnapshotJob(info.oid, False, repeats=repeats),
+        )
         try:
             order = order_of(info, job, self._catalog.table(info, info.relation()).key)
         except ValueError:

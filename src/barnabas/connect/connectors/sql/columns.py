@@ -27,7 +27,7 @@ _ZERO_DATE: Final = re.compile(r"\d{4}-(00|\d\d-00)")
 _ADAPTIVE: Final = "set time.precision.mode=adaptive"
 
 
-class Reading(NamedTuple):
+class FieldSettings(NamedTuple):
     """The settings that shape fields."""
 
     zone: tzinfo
@@ -51,7 +51,7 @@ class Field(NamedTuple):
     read: Convert | None
 
 
-def field_of(column: Column, reading: Reading) -> Field:
+def field_of(column: Column, reading: FieldSettings) -> Field:
     """Types that Connect lacks are the database's own text."""
     kind, read = column.type, None
     if kind.kind in ("date", "time", "timestamp"):
@@ -117,7 +117,7 @@ def _exact_float(value: Any) -> float:
         ) from None
 
 
-def numeric(kind: Type, reading: Reading) -> tuple[Schema, Convert]:
+def numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
     """The schema of a NUMERIC, and what reads it."""
     precision, scale, mapping = kind.precision, kind.scale or 0, reading.numbers
     if mapping == "string":
@@ -138,7 +138,7 @@ def _named(kind: str, name: str) -> Schema:
     return Schema(kind, name=f"io.debezium.time.{name}", version=1)
 
 
-def _temporal(column: Column, reading: Reading) -> tuple[Schema, Convert]:
+def _temporal(column: Column, reading: FieldSettings) -> tuple[Schema, Convert]:
     kind = column.type
     if reading.times == "isostring":
         return Schema.STRING, as_text
@@ -171,7 +171,7 @@ def stamp_of(text: str, kind: Type) -> Timestamp:
     return Timestamp(stamp.micros, True) if kind.zoned and not stamp.zoned else stamp
 
 
-def _dated(column: Column, reading: Reading) -> tuple[Schema, Convert]:
+def _dated(column: Column, reading: FieldSettings) -> tuple[Schema, Convert]:
     kind, zone, adaptive = column.type, reading.zone, reading.times == "adaptive"
     if kind.kind == "date" and adaptive:
         return _named("int32", "Date"), lambda text: Date.parse(text).days
@@ -208,12 +208,12 @@ def _finite(stamp: Timestamp) -> Timestamp:
     return stamp
 
 
-def _connect_time(value: Time, reading: Reading) -> Any:
+def _connect_time(value: Time, reading: FieldSettings) -> Any:
     if not 0 <= value.micros <= DAY_US:
         raise ValueError(f"Connect's Time holds 00:00 to 24:00; {_ADAPTIVE}")
     return _native(value, reading)
 
 
-def _native(value: Time | Timestamp, reading: Reading) -> Any:
+def _native(value: Time | Timestamp, reading: FieldSettings) -> Any:
     """The runtime sends microseconds in a header, unless the config asks to cut them."""
     return (cut(value) if reading.times == "connect" else value).native()

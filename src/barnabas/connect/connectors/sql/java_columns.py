@@ -15,7 +15,7 @@ from barnabas.connect.connectors.exact.tables import Column
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.exact.values import Convert
 from barnabas.connect.connectors.sql import columns
-from barnabas.connect.connectors.sql.columns import Field, Reading
+from barnabas.connect.connectors.sql.columns import Field, FieldSettings
 from barnabas.connect.connectors.sql.dialect import Dialect
 from barnabas.connect.logical import EPOCH
 from barnabas.connect.schema import INTEGER_BITS, Schema
@@ -55,7 +55,7 @@ def of_query(db: Dialect, query: str, found: Sequence[Column]) -> list[Column]:
     return made
 
 
-def field_of(column: Column, reading: Reading, database: str) -> Field | None:
+def field_of(column: Column, reading: FieldSettings, database: str) -> Field | None:
     """None for a column that Java leaves out."""
     kind = column.type
     if found := _different(kind, reading, database):
@@ -66,7 +66,7 @@ def field_of(column: Column, reading: Reading, database: str) -> Field | None:
     return None if unnamed and database == "postgresql" else columns.field_of(column, reading)
 
 
-def _different(kind: Type, reading: Reading, database: str) -> tuple[Schema, Convert] | None:
+def _different(kind: Type, reading: FieldSettings, database: str) -> tuple[Schema, Convert] | None:
     if kind.kind == "decimal" and reading.numbers != "string":
         # MySQL's driver reports DECIMAL, which numeric.mapping leaves alone.
         return _numeric(kind, reading._replace(numbers="none") if database == "mysql" else reading)
@@ -88,7 +88,7 @@ def _different(kind: Type, reading: Reading, database: str) -> tuple[Schema, Con
     return None
 
 
-def _numeric(kind: Type, reading: Reading) -> tuple[Schema, Convert]:
+def _numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
     schema, read = columns.numeric(kind, reading)
     if schema.type.startswith("int"):
         digits = (kind.precision or 0) - (kind.scale or 0)
@@ -102,7 +102,7 @@ def _numeric(kind: Type, reading: Reading) -> tuple[Schema, Convert]:
     return schema, float if schema.type == "float64" else read
 
 
-def _shifted(field: Field, reading: Reading) -> Field:
+def _shifted(field: Field, reading: FieldSettings) -> Field:
     """Java moves a time from db.timezone to UTC as of 1970. Past midnight it fails; this wraps."""
     read, shift = field.read, reading.zone.utcoffset(EPOCH.replace(tzinfo=None))
     if read is None or not shift or field.schema.name != Schema.TIME.name:

@@ -63,7 +63,7 @@ class Querier:
         self._zone, self._warned = ZoneInfo(config["db.timezone"]), set[str]()
         older = config["numeric.precision.mapping"] and "numeric.mapping" not in config.raw
         is_aiven = "aiven" in config["connector.class"]
-        self._reading = columns.Reading(
+        self._reading = columns.FieldSettings(
             self._zone,
             "precision_only" if older else config["numeric.mapping"],
             config["time.precision.mode"],

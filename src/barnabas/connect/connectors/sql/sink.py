@@ -36,10 +36,11 @@ from barnabas.connect.connectors.sql.vendor_settings import check_field_lists, i
 from barnabas.connect.connectors.sql.writer import Writer, WriterOptions
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, MismatchError
 from barnabas.connect.logical import EPOCH
-from barnabas.connect.records import Batch, TopicPartition
+from barnabas.connect.records import Batch
 from barnabas.connect.schema import TIME_NAME
 from barnabas.host.clock import monotonic_ms
 from barnabas.wire.lineage import Kinship, Position
+from barnabas.wire.partitions import TopicPartition
 
 _NAMING: Final = "io.debezium.connector.jdbc.naming.Default"
 _SOURCE_FIELD: Final = re.compile(r"\$\{source\.(\w+)\}")

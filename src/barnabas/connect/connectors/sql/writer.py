@@ -26,9 +26,9 @@ from barnabas.connect.connectors.sql.dialect import Dialect, TableName, Traits
 from barnabas.connect.connectors.sql.failures import is_passing, reason
 from barnabas.connect.connectors.sql.java_tables import Vendor, java_column
 from barnabas.connect.errors import ConnectError, DataError, MismatchError
-from barnabas.connect.records import TopicPartition
 from barnabas.connect.schema import Schema
 from barnabas.host.clock import monotonic_ms
+from barnabas.wire.partitions import TopicPartition
 
 _TRAITS_MS = 1000
 """How long what is known of a table's indexes and triggers is used."""

@@ -12,7 +12,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.framing import encode_key, encode_value
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.timers import SessionTimer
 from barnabas.server.coordinators.groups.offsets.commit import PLAIN_VERSION
 from barnabas.server.coordinators.groups.offsets.table import NO_EXPIRY, Committed
@@ -48,7 +48,7 @@ class KnownMember:
         group = state.groups.get(self.group_id)
         if (
             isinstance(group, ClassicGroup)
-            and group.state is State.STABLE
+            and group.state is ClassicGroupState.STABLE
             and group.generation == self.generation
             and not group.check_member(self.member_id, self.instance_id)
         ):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.rebalance import prepare, restart_session
 from barnabas.server.coordinators.groups.consumer.steps import restart_deadlines
 from barnabas.server.coordinators.groups.extensions import ExtensionGroup
@@ -51,7 +51,10 @@ class Restart:
         return scanned == AT_ONCE
 
     def _rebalance(self, group: AnyGroup, effects: Effects, now: Now) -> None:
-        if not isinstance(group, ClassicGroup) or group.state in (State.PREPARING, State.EMPTY):
+        if not isinstance(group, ClassicGroup) or group.state in (
+            ClassicGroupState.PREPARING,
+            ClassicGroupState.EMPTY,
+        ):
             return
         if group.needs_rebalance or len(group.members) > self._state.settings.max_size:
             prepare(self._state, group, effects, now)

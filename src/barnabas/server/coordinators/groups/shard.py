@@ -10,7 +10,7 @@ from barnabas.server.coordinators.core.framing import AnyRecord
 from barnabas.server.coordinators.groups import administration
 from barnabas.server.coordinators.groups.classic import membership, rebalance
 from barnabas.server.coordinators.groups.classic.generation import GenerationRecord
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.issued_member_ids import Given, IssuedMemberIds
 from barnabas.server.coordinators.groups.classic.join import check_session, join_group
 from barnabas.server.coordinators.groups.classic.joining import JoiningMembers
@@ -32,7 +32,7 @@ from barnabas.server.coordinators.groups.counters import GroupCounters
 from barnabas.server.coordinators.groups.extensions import ExtensionGroup, ExtensionTimer, replay_of
 from barnabas.server.coordinators.groups.offsets import commit, fetch
 from barnabas.server.coordinators.groups.offsets.bulk import BulkOffsets
-from barnabas.server.coordinators.groups.offsets.expiry import Progress, expire
+from barnabas.server.coordinators.groups.offsets.expiry import ScanPosition, expire
 from barnabas.server.coordinators.groups.offsets.table import Committed, Place, committed_by
 from barnabas.server.coordinators.groups.offsets.tombstones import AT_ONCE as LEFT_AT_ONCE
 from barnabas.server.coordinators.groups.offsets.tombstones import OffsetTombstones
@@ -97,7 +97,7 @@ class GroupShard:
         self._active = False
         self._bulk: BulkOffsets | None = BulkOffsets(self.state)
         """None once loading is complete."""
-        self._expired = Progress()
+        self._expired = ScanPosition()
         """The position of the current expiry scan."""
         self._new_names = 0
         """The bytes of groups created since the last scan."""
@@ -319,10 +319,12 @@ class GroupShard:
         group."""
         group = self.state.classic(record.group_id)
         if group is not None:
-            completing = group.state is State.COMPLETING
+            completing = group.state is ClassicGroupState.COMPLETING
             adopt_generation(group, record)
             self.state.weigh(record.group_id)
-            self._counters.completed_rebalances += completing and group.state is State.STABLE
+            self._counters.completed_rebalances += (
+                completing and group.state is ClassicGroupState.STABLE
+            )
         return group is not None
 
     def _replay_group(
@@ -406,7 +408,7 @@ class GroupShard:
     def _expire(self, now: Now) -> Effects:
         self._new_names = 0
         effects, further = expire(self.state, now, self._expired)
-        self._expired = further or Progress()
+        self._expired = further or ScanPosition()
         self._counters.offset_expirations += tombstones(effects)
         # Scan in small steps, so that a million offsets do not block the loop.
         wait = 1 if further else self.state.settings.offsets_check_ms
@@ -416,7 +418,7 @@ class GroupShard:
 
     def _expire_later(self, now: Now) -> Effects:
         """Writing the tombstones failed, so start over at the next interval."""
-        self._expired = Progress()
+        self._expired = ScanPosition()
         return Effects().set_timer(EXPIRY, now.monotonic + self.state.settings.offsets_check_ms)
 
     def unload(self) -> list[Ticket]:

@@ -17,8 +17,8 @@ from barnabas.server.coordinators.transactions.transaction import (
     NO_PRODUCER_ID,
     PREPARED,
     SendMarkers,
-    State,
     Transaction,
+    TxnState,
     markers,
 )
 from barnabas.wire.errors import ErrorCode
@@ -92,14 +92,14 @@ def _check_plain(transaction: Transaction, request: EndTxnRequest) -> ErrorCode 
         return ErrorCode.PRODUCER_FENCED
     if transaction.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
-    if transaction.state is State.ONGOING:
+    if transaction.state is TxnState.ONGOING:
         return None
     return _check_ended(transaction, request)
 
 
 def _check_ended(transaction: Transaction, request: EndTxnRequest) -> ErrorCode:
     """The result when no transaction is open: success if the last one ended as requested."""
-    wanted = State.COMPLETE_COMMIT if request.committed else State.COMPLETE_ABORT
+    wanted = TxnState.COMPLETE_COMMIT if request.committed else TxnState.COMPLETE_ABORT
     return ErrorCode.NONE if transaction.state is wanted else ErrorCode.INVALID_TXN_STATE
 
 
@@ -122,7 +122,7 @@ def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCod
         valid = transaction.epoch == epoch
     if not valid:
         return ErrorCode.PRODUCER_FENCED
-    if transaction.state is State.ONGOING:
+    if transaction.state is TxnState.ONGOING:
         return None
     if retried and transaction.state in COMPLETE:
         return _check_ended(transaction, request)
@@ -136,10 +136,12 @@ def _outcome(
     """The Prepare record under transactions of `version`."""
     bumps = version >= EPOCH_PER_TRANSACTION
     fresh = state.new_producer_id() if bumps and transaction.exhausted else NO_PRODUCER_ID
-    value = transaction.value(State.PREPARE_COMMIT if commit else State.PREPARE_ABORT, now.wall)
+    value = transaction.value(
+        TxnState.PREPARE_COMMIT if commit else TxnState.PREPARE_ABORT, now.wall
+    )
     value.next_producer_id = fresh
     value.client_transaction_version = version
-    if transaction.state is not State.ONGOING:
+    if transaction.state is not TxnState.ONGOING:
         value.transaction_start_timestamp_ms = now.wall
     if bumps:
         transaction.next_last_epoch = transaction.epoch
@@ -191,9 +193,9 @@ def complete(state: TransactionsState, done: SendMarkers, now: Now) -> Effects:
         or (transaction.producer_id, transaction.epoch) != (done.producer_id, done.producer_epoch)
     ):
         return effects
-    committed = transaction.state is State.PREPARE_COMMIT
+    committed = transaction.state is TxnState.PREPARE_COMMIT
     value = transaction.value(
-        State.COMPLETE_COMMIT if committed else State.COMPLETE_ABORT, now.wall
+        TxnState.COMPLETE_COMMIT if committed else TxnState.COMPLETE_ABORT, now.wall
     )
     value.transaction_partitions = []
     bumps = transaction.client_version >= EPOCH_PER_TRANSACTION

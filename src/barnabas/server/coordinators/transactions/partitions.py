@@ -9,9 +9,8 @@ from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
 from barnabas.server.coordinators.transactions.transaction import (
     PARTITION_BYTES,
     PREPARED,
-    Place,
-    State,
     Transaction,
+    TxnState,
     partitions_of,
 )
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -21,6 +20,7 @@ from barnabas.wire.messages.add_partitions_to_txn_response import (
     AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 )
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.coordinators.transactions.state import TransactionsState
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _NONE: Final = ErrorCode.NONE
 
 
-def places_of(request: AddPartitionsToTxnTransaction) -> Iterator[Place]:
+def places_of(request: AddPartitionsToTxnTransaction) -> Iterator[TopicPartition]:
     """The partitions that a request names."""
     return ((topic.name, partition) for topic in request.topics for partition in topic.partitions)
 
@@ -57,10 +57,10 @@ def add_partitions(
         missing = {place: ErrorCode.TRANSACTION_ABORTABLE for place in wanted if place not in added}
         verified = _verified(request.transactional_id, wanted, missing)
         return effects.reply(ticket, AddPartitionsToTxnResponse(results_by_transaction=[verified]))
-    ongoing = transaction.state is State.ONGOING
+    ongoing = transaction.state is TxnState.ONGOING
     if not ongoing or any(place not in added for place in wanted):
         _admit(state, transaction, {place for place in wanted if place not in added})
-        value = transaction.value(State.ONGOING, now.wall)
+        value = transaction.value(TxnState.ONGOING, now.wall)
         if not ongoing:
             value.transaction_start_timestamp_ms = now.wall
         value.transaction_partitions = partitions_of({**added, **dict.fromkeys(wanted)})
@@ -69,14 +69,14 @@ def add_partitions(
     return effects.reply(ticket, AddPartitionsToTxnResponse(error_code=_NONE))
 
 
-def _admit(state: TransactionsState, transaction: Transaction, new: set[Place]) -> None:
+def _admit(state: TransactionsState, transaction: Transaction, new: set[TopicPartition]) -> None:
     state.account.allowance.admit(len(new) * PARTITION_BYTES, 0, known=True)
     if not state.can_track_producer(transaction.producer_id, new):
         raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def _verified(
-    transactional_id: str, wanted: list[Place], errors: dict[Place, ErrorCode]
+    transactional_id: str, wanted: list[TopicPartition], errors: dict[TopicPartition, ErrorCode]
 ) -> AddPartitionsToTxnResult:
     """A verification result as Kafka builds it: each partition once, and no empty topics."""
     topics: dict[str, dict[int, AddPartitionsToTxnPartitionResult]] = {}

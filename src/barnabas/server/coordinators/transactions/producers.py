@@ -12,8 +12,8 @@ from barnabas.server.coordinators.transactions.transaction import (
     NO_PRODUCER_ID,
     PREPARED,
     UNLIMITED_MS,
-    State,
     Transaction,
+    TxnState,
     id_weight,
     is_exhausted,
 )
@@ -56,7 +56,7 @@ def init_producer_id(
     if transaction.state in IDLE_STATES:
         return _bump(state, transaction, request, ticket, now)
     effects = Effects()
-    if transaction.state is State.ONGOING:
+    if transaction.state is TxnState.ONGOING:
         # Fence the former producer and abort its transaction. The client retries until that is
         # done.
         effects = abort(state, transaction, now)
@@ -132,7 +132,7 @@ def _begin(
 ) -> Effects:
     """Write that the producer `given` (id, epoch) now owns the transactional id."""
     effects = Effects()
-    value = transaction.value(State.EMPTY, now.wall)
+    value = transaction.value(TxnState.EMPTY, now.wall)
     value.producer_id, value.producer_epoch = given
     value.transaction_timeout_ms = (
         UNLIMITED_MS if request.enable2_pc else request.transaction_timeout_ms

@@ -21,8 +21,8 @@ from barnabas.server.coordinators.transactions.transaction import (
     STATE_NAMES,
     UNLIMITED_MS,
     SendMarkers,
-    State,
     Transaction,
+    TxnState,
     id_weight,
 )
 from barnabas.wire.errors import KafkaError
@@ -149,7 +149,7 @@ class TransactionShard:
         Each is aborted in its own decision, so that one failed write does not delay the others.
         """
         effects = Effects()
-        state, transactions = State.ONGOING, self.state.transactions
+        state, transactions = TxnState.ONGOING, self.state.transactions
         ongoing = {name: each for name, each in transactions.items() if each.state is state}
         for each in ongoing.values():
             # The former coordinator's clock may have been ahead, which must not extend the timeout.
@@ -199,7 +199,7 @@ class TransactionShard:
 
 def _timed_out(transaction: Transaction, now: Now) -> bool:
     return (
-        transaction.state is State.ONGOING
+        transaction.state is TxnState.ONGOING
         and transaction.timeout_ms != UNLIMITED_MS
         and transaction.start_ms + transaction.timeout_ms < now.wall
     )

@@ -10,10 +10,10 @@ from barnabas.server.coordinators.core.effects import Effects
 from barnabas.server.coordinators.transactions.records.transaction_log_key import TransactionLogKey
 from barnabas.server.coordinators.transactions.transaction import (
     NO_PRODUCER_ID,
-    Place,
     Transaction,
     UnstoredFields,
 )
+from barnabas.wire.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from barnabas.server.coordinators.transactions.records.transaction_log_value import (
@@ -41,7 +41,9 @@ class TransactionsState:
         self.transactions: dict[str, Transaction] = {}
         self.account = Account()
         #: Whether these partitions can track one more producer id within their memory limit.
-        self.can_track_producer: Callable[[int, Iterable[Place]], bool] = lambda _id, _places: True
+        self.can_track_producer: Callable[[int, Iterable[TopicPartition]], bool] = (
+            lambda _id, _places: True
+        )
         #: The fields that a transactional id's version 0 record lacks, until it is replayed.
         self.unstored: dict[str, UnstoredFields] = {}
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from barnabas.server.coordinators.core.allowance import text_bytes
 from barnabas.server.coordinators.transactions.records.transaction_log_value import (
     PartitionsSchema,
     TransactionLogValue,
 )
+from barnabas.wire.partitions import TopicPartition
 
 NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1
@@ -20,11 +21,8 @@ UNLIMITED_MS: Final = (1 << 31) - 1
 #: transaction.version from which each transaction has an epoch of its own (KIP-890).
 EPOCH_PER_TRANSACTION: Final = 2
 
-Place: TypeAlias = tuple[str, int]
-"""Topic and partition."""
 
-
-class State(IntEnum):
+class TxnState(IntEnum):
     """The state of a transactional id, with Kafka's numbers."""
 
     EMPTY = 0
@@ -38,20 +36,20 @@ class State(IntEnum):
 
 
 STATE_NAMES: Final = {
-    State.EMPTY: "Empty",
-    State.ONGOING: "Ongoing",
-    State.PREPARE_COMMIT: "PrepareCommit",
-    State.PREPARE_ABORT: "PrepareAbort",
-    State.COMPLETE_COMMIT: "CompleteCommit",
-    State.COMPLETE_ABORT: "CompleteAbort",
-    State.DEAD: "Dead",
-    State.PREPARE_EPOCH_FENCE: "PrepareEpochFence",
+    TxnState.EMPTY: "Empty",
+    TxnState.ONGOING: "Ongoing",
+    TxnState.PREPARE_COMMIT: "PrepareCommit",
+    TxnState.PREPARE_ABORT: "PrepareAbort",
+    TxnState.COMPLETE_COMMIT: "CompleteCommit",
+    TxnState.COMPLETE_ABORT: "CompleteAbort",
+    TxnState.DEAD: "Dead",
+    TxnState.PREPARE_EPOCH_FENCE: "PrepareEpochFence",
 }
 """As ListTransactions and DescribeTransactions write them."""
 
-PREPARED: Final = (State.PREPARE_COMMIT, State.PREPARE_ABORT)
-COMPLETE: Final = (State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
-IDLE_STATES: Final = (State.EMPTY, *COMPLETE)
+PREPARED: Final = (TxnState.PREPARE_COMMIT, TxnState.PREPARE_ABORT)
+COMPLETE: Final = (TxnState.COMPLETE_COMMIT, TxnState.COMPLETE_ABORT)
+IDLE_STATES: Final = (TxnState.EMPTY, *COMPLETE)
 
 
 class SendMarkers(NamedTuple):
@@ -62,7 +60,7 @@ class SendMarkers(NamedTuple):
     producer_epoch: int
     commit: bool
     transaction_version: int
-    partitions: tuple[Place, ...]
+    partitions: tuple[TopicPartition, ...]
 
 
 class UnstoredFields(NamedTuple):
@@ -119,9 +117,9 @@ class Transaction:
         self.last_epoch = NO_EPOCH
         self.next_last_epoch = NO_EPOCH
         self.timeout_ms = 0
-        self.state = State.EMPTY
+        self.state = TxnState.EMPTY
         #: In the order in which they were added.
-        self.partitions: dict[Place, None] = {}
+        self.partitions: dict[TopicPartition, None] = {}
         self.start_ms = -1
         self.updated_ms = -1
         self.client_version = 0
@@ -142,7 +140,7 @@ class Transaction:
         self.epoch = value.producer_epoch
         self.last_epoch = self.next_last_epoch
         self.timeout_ms = value.transaction_timeout_ms
-        self.state = State(value.transaction_status)
+        self.state = TxnState(value.transaction_status)
         self.partitions = {
             (schema.topic, partition): None
             for schema in value.transaction_partitions or ()
@@ -158,12 +156,12 @@ class Transaction:
             self.transactional_id,
             self.producer_id,
             self.epoch,
-            self.state is State.PREPARE_COMMIT,
+            self.state is TxnState.PREPARE_COMMIT,
             self.client_version,
             tuple(self.partitions),
         )
 
-    def value(self, state: State, now_ms: int) -> TransactionLogValue:
+    def value(self, state: TxnState, now_ms: int) -> TransactionLogValue:
         """The next record: in `state`, everything else as it is."""
         self.next_last_epoch = self.last_epoch
         return TransactionLogValue(
@@ -173,7 +171,9 @@ class Transaction:
             producer_epoch=self.epoch,
             transaction_timeout_ms=self.timeout_ms,
             transaction_status=state,
-            transaction_partitions=None if state is State.EMPTY else partitions_of(self.partitions),
+            transaction_partitions=None
+            if state is TxnState.EMPTY
+            else partitions_of(self.partitions),
             transaction_last_update_timestamp_ms=now_ms,
             transaction_start_timestamp_ms=self.start_ms,
             client_transaction_version=self.client_version,
@@ -185,7 +185,7 @@ def is_exhausted(epoch: int) -> bool:
     return epoch >= MAX_EPOCH - 1
 
 
-def partitions_of(places: dict[Place, None]) -> list[PartitionsSchema]:
+def partitions_of(places: dict[TopicPartition, None]) -> list[PartitionsSchema]:
     """Partitions by topic, as a record has them."""
     topics: dict[str, list[int]] = {}
     for topic, partition in places:
@@ -199,7 +199,7 @@ def markers(transactional_id: str, value: TransactionLogValue) -> SendMarkers:
         transactional_id,
         value.producer_id,
         value.producer_epoch,
-        value.transaction_status == State.PREPARE_COMMIT,
+        value.transaction_status == TxnState.PREPARE_COMMIT,
         value.client_transaction_version,
         tuple(
             (schema.topic, partition)

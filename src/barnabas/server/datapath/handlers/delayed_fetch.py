@@ -15,9 +15,9 @@ from barnabas.security.operations import Operation
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.replicas.fetch_response import (
     NOT_READ,
+    BrokerEndpoint,
     FetchResult,
     Look,
-    Node,
     about_size,
     encode,
 )
@@ -220,10 +220,10 @@ class DelayedFetch:
                 session.close()
             else:
                 connection.last_fetch = self.broker.sessions.keep(session)
-        endpoints: list[Node] = []
+        endpoints: list[BrokerEndpoint] = []
         if leaders := [result.leader[0] for result in news if result.leader is not None]:
             endpoints = [
-                Node(n.id, n.host, n.port, n.rack)
+                BrokerEndpoint(n.id, n.host, n.port, n.rack)
                 for n in self.broker.nodes(self.request.connection)
                 if n.id in leaders
             ]

@@ -55,7 +55,7 @@ BARRED_BY: Final[dict[Work, tuple[Work, ...]]] = {
 
 
 @final
-class Access:
+class LogAccess:
     """The work that is under way on one log."""
 
     __slots__ = ("_running", "journals", "serves")

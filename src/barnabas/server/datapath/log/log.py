@@ -37,7 +37,7 @@ from barnabas.records.batch import (
     read_header,
 )
 from barnabas.server.config.log_config import MAX_LONG, LogConfig
-from barnabas.server.datapath.log.access import Access, Work
+from barnabas.server.datapath.log.access import LogAccess, Work
 from barnabas.server.datapath.log.pending import Pending, SyncState
 from barnabas.server.datapath.log.tail import Tail
 from barnabas.server.datapath.log.volume import Volume
@@ -205,7 +205,7 @@ class Log:
         self.replaced = 0
         """Incremented when compaction or truncation replaces or renames segment files."""
         self.offline: OSError | None = None
-        self.access = Access()
+        self.access = LogAccess()
         self.damage: list[Damage] = []
         self.checkpointed_start = 0
         self.unconfirmed = False

@@ -21,7 +21,7 @@ from barnabas.server.datapath.network.request import (
     AWAITS_MEMBERS,
     OVERLAP,
     WHOLE_FRAME_BYTES,
-    Entry,
+    ApiRoute,
     Parked,
     Request,
     start_of,
@@ -146,7 +146,7 @@ class Connection:
         self.principal = context.principal
         #: The login, on a listener with TLS or SASL; it decides which requests are served.
         self.session: Session | None = None
-        self._table: dict[tuple[int, int], Entry] = context.table
+        self._table: dict[tuple[int, int], ApiRoute] = context.table
         self._logging_in = False
         self._max_frame: int = context.max_request_bytes
         self.local = ("", 0)

@@ -35,7 +35,7 @@ from barnabas.server.scheduling.scheduler import CLIENT, CONTROLLER, REPLICA
 DISK_READS: Final = 8
 
 
-class Reader(Protocol):
+class FrameReader(Protocol):
     """A connection whose frame wants memory."""
 
     @property
@@ -97,8 +97,8 @@ class MemoryBudget:
             lambda: asyncio.Semaphore(DISK_READS)
         )
         self._muted = 0
-        self._waiting: dict[Reader, None] = {}
-        self._overdrawn: Reader | None = None
+        self._waiting: dict[FrameReader, None] = {}
+        self._overdrawn: FrameReader | None = None
         self._oldest_next = True
 
     @property
@@ -116,7 +116,7 @@ class MemoryBudget:
         """Whether clients that do not read hold so much that Fetch gets the least."""
         return self.unsent > self._unsent_limit - FETCH_LEAST_BYTES
 
-    def may_grow(self, reader: Reader, more: int) -> bool:
+    def may_grow(self, reader: FrameReader, more: int) -> bool:
         """Whether `reader` may allocate `more` bytes now. If not, `granted` is called later."""
         if reader is self._overdrawn or self.used + more <= self.limit:
             return True
@@ -126,7 +126,7 @@ class MemoryBudget:
         self._waiting[reader] = None
         return False
 
-    def give_up(self, reader: Reader) -> None:
+    def give_up(self, reader: FrameReader) -> None:
         """The reader's frame is complete or its connection gone: it waits for nothing."""
         self._waiting.pop(reader, None)
         if self._overdrawn is reader:

@@ -42,7 +42,7 @@ class Origin(NamedTuple):
 
 
 @final
-class Entry:
+class ApiRoute:
     """What serves one version of one API, and how often it did."""
 
     __slots__ = ("count", "flexible", "handle", "times")
@@ -87,7 +87,7 @@ class Request:
         "taken_ns",
     )
 
-    entry: Entry
+    entry: ApiRoute
 
     def __init__(
         self,

@@ -105,7 +105,7 @@ class Look:
         self.remote = False
 
 
-class Node(NamedTuple):
+class BrokerEndpoint(NamedTuple):
     """Where a broker is reached, for `nodeEndpoints` (KIP-951)."""
 
     id: int
@@ -120,7 +120,7 @@ def encode(
     session_id: int,
     error: ErrorCode,
     results: list[FetchResult],
-    endpoints: Sequence[Node] = (),
+    endpoints: Sequence[BrokerEndpoint] = (),
     throttle_ms: int = 0,
 ) -> list[Buffer | Span]:
     """The response, header included, grouped by runs of the same topic."""
@@ -236,7 +236,7 @@ def _write_fields(
             out.write(b"\x01\x09" + _LEADER.pack(*leader, 0))
 
 
-def _write_endpoints(out: BytesWriter, endpoints: Sequence[Node]) -> None:
+def _write_endpoints(out: BytesWriter, endpoints: Sequence[BrokerEndpoint]) -> None:
     """The tagged fields of the response."""
     if not endpoints:
         out.append(0)

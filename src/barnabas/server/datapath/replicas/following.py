@@ -7,7 +7,7 @@ append: errors, truncations and throttles.
 from __future__ import annotations
 
 import asyncio
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, Protocol, final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
@@ -22,13 +22,11 @@ from barnabas.server.datapath.replicas.fetch_sessions import (
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.log.errors import StorageError
 from barnabas.wire.errors import ErrorCode, ProtocolError
+from barnabas.wire.partitions import TopicIdPartition
 
 NO_DEADLINE: Final = 2**61
 HIGH_WATERMARK_FROM: Final = 18
 _DIVERGING_EPOCH_TAG: Final = 0
-
-Key: TypeAlias = tuple[bytes, int]
-"""Topic id and partition."""
 
 
 @final
@@ -49,7 +47,7 @@ class Followed:
 
     def __init__(self, hosted: HostedPartition) -> None:
         self.hosted = hosted
-        self.key: Key = (hosted.topic_id, hosted.index)
+        self.key: TopicIdPartition = (hosted.topic_id, hosted.index)
         self.epoch = hosted.replica.leader_epoch
         #: The log start to report: one that survives a crash.
         self.log_start = hosted.log.earliest_offset
@@ -203,12 +201,12 @@ class FollowerSession:
         self._partition_bytes = partition_bytes
         self.id = NO_SESSION
         self.epoch = INITIAL_EPOCH
-        self.partitions: dict[Key, Followed] = {}
+        self.partitions: dict[TopicIdPartition, Followed] = {}
         #: What the next request has to add or update, and to remove.
         self.changed: dict[Followed, None] = {}
-        self.forgotten: dict[Key, None] = {}
+        self.forgotten: dict[TopicIdPartition, None] = {}
         #: What the leader's session has.
-        self.listed: set[Key] = set()
+        self.listed: set[TopicIdPartition] = set()
 
     def request(self, version: int, node_id: int, broker_epoch: int) -> bytes:
         """The body of the next Fetch, of a version from 13 on. It names only what has changed."""

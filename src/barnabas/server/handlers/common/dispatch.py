@@ -13,7 +13,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from barnabas.server.datapath.network.request import API_VERSIONS, Entry, Payload, Request
+from barnabas.server.datapath.network.request import API_VERSIONS, ApiRoute, Payload, Request
 from barnabas.server.handlers import DECODED, DEFERRED, GATED, PARTLY_FORWARDED, RAW, REPEATED
 from barnabas.server.requests.responses import (
     begin_writing,
@@ -46,13 +46,13 @@ M = TypeVar("M", bound=Message)
 
 def build_table(
     broker: Broker, *, controller: bool, inter_broker: bool = False
-) -> dict[tuple[int, int], Entry]:
+) -> dict[tuple[int, int], ApiRoute]:
     """All versions of all APIs that a listener serves.
 
     On ZooKeeper there is no controller listener: brokers reach the controller on the `inter_broker`
     listener, as in Kafka 3.9.
     """
-    table: dict[tuple[int, int], Entry] = {}
+    table: dict[tuple[int, int], ApiRoute] = {}
     for key in sorted(RAW | DECODED):
         api = API[key]
         served = api.on_controller if controller else api.on_broker
@@ -65,7 +65,7 @@ def build_table(
     return table
 
 
-def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
+def lazy_entry(broker: Broker, api: Api, flexible: bool) -> ApiRoute:
     """An entry whose handler is imported at its first request."""
 
     def first(request: Request) -> Payload | None:
@@ -86,7 +86,7 @@ def lazy_entry(broker: Broker, api: Api, flexible: bool) -> Entry:
                 entry.handle = gated_entry(broker, handler, entry.handle)
         return entry.handle(request)
 
-    entry = Entry(first, flexible, broker.recorder.of(api.key))
+    entry = ApiRoute(first, flexible, broker.recorder.of(api.key))
     return entry
 
 
@@ -261,7 +261,7 @@ async def _answer_later(
         limiter.end(request)
 
 
-def unsupported_api_versions(broker: Broker) -> Entry:
+def unsupported_api_versions(broker: Broker) -> ApiRoute:
     """An unknown ApiVersions version is answered in version 0, with the range we know (KIP-511)."""
     from barnabas.wire.messages.api_versions_response import ApiVersion, ApiVersionsResponse
 
@@ -276,4 +276,4 @@ def unsupported_api_versions(broker: Broker) -> Entry:
         codec.writer(ApiVersionsResponse, 0)(message, out)
         return out
 
-    return Entry(handle, flexible=False, times=broker.recorder.of(API_VERSIONS))
+    return ApiRoute(handle, flexible=False, times=broker.recorder.of(API_VERSIONS))

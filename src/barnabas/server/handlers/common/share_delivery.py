@@ -17,9 +17,10 @@ from barnabas.server.share.partition import (
     Acknowledgement,
     parse_acknowledgements,
 )
-from barnabas.server.share.sessions import ID_BYTES, ShareSession, TopicPartition
+from barnabas.server.share.sessions import ID_BYTES, ShareSession
 from barnabas.wire import share_tags
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import UNSEEN_RECORDS, find_tag
 
 if TYPE_CHECKING:
@@ -53,7 +54,7 @@ def identify(
     return group_id, member_id
 
 
-def readable_topic(broker: Broker, request: Request, name: TopicPartition) -> str:
+def readable_topic(broker: Broker, request: Request, name: TopicIdPartition) -> str:
     """The topic's name, if the partition exists and may be read. Raises `KafkaError`."""
     topic = broker.image.topics.by_id.get(name[0])
     if topic is None:
@@ -70,10 +71,10 @@ async def acknowledge(
     request: Request,
     session: ShareSession,
     message: ShareFetchRequest | ShareAcknowledgeRequest,
-) -> dict[TopicPartition, Outcome]:
+) -> dict[TopicIdPartition, Outcome]:
     """Apply a request's acknowledgements, and wait until they are stored."""
-    batches: dict[TopicPartition, list[tuple[int, int, list[int]]]] = {}
-    tags: dict[tuple[TopicPartition, int, int], bytes] = {}
+    batches: dict[TopicIdPartition, list[tuple[int, int, list[int]]]] = {}
+    tags: dict[tuple[TopicIdPartition, int, int], bytes] = {}
     for topic in message.topics:
         for part in topic.partitions:
             for each in part.acknowledgement_batches:
@@ -82,7 +83,7 @@ async def acknowledge(
                 ranges.append((each.first_offset, each.last_offset, each.acknowledge_types))
                 if each.unknown_tags:
                     tags[name, each.first_offset, each.last_offset] = each.unknown_tags
-    outcomes: dict[TopicPartition, Outcome] = {}
+    outcomes: dict[TopicIdPartition, Outcome] = {}
     writes = []
     for name, ranges in batches.items():
         try:
@@ -129,8 +130,8 @@ def _not_loaded(broker: Broker, topic: str, index: int) -> KafkaError:
 
 
 def leader_hints(
-    broker: Broker, errors: Iterable[tuple[TopicPartition, int]]
-) -> dict[TopicPartition, tuple[int, int]]:
+    broker: Broker, errors: Iterable[tuple[TopicIdPartition, int]]
+) -> dict[TopicIdPartition, tuple[int, int]]:
     """The leader and its epoch for each partition whose error sends the client elsewhere."""
     hints = {}
     for name, error in errors:
@@ -142,7 +143,7 @@ def leader_hints(
 
 
 def endpoints(
-    broker: Broker, request: Request, hints: Mapping[TopicPartition, tuple[int, int]]
+    broker: Broker, request: Request, hints: Mapping[TopicIdPartition, tuple[int, int]]
 ) -> list[NodeAddress]:
     """The addresses of the hinted leaders."""
     leaders = {leader for leader, _ in hints.values()}

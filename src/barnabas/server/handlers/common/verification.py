@@ -23,8 +23,8 @@ from barnabas.wire.messages.add_partitions_to_txn_response import AddPartitionsT
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
-    from barnabas.server.coordinators.markers import Place
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
+    from barnabas.wire.partitions import TopicPartition
 
 #: Produce from which a client knows TRANSACTION_ABORTABLE.
 ABORTABLE_FROM: Final = 11
@@ -59,8 +59,13 @@ class Producer(NamedTuple):
 
 
 async def ask_coordinator(
-    broker: Broker, producer: Producer, places: Iterable[Place], *, add: bool, abortable: bool
-) -> dict[Place, ErrorCode]:
+    broker: Broker,
+    producer: Producer,
+    places: Iterable[TopicPartition],
+    *,
+    add: bool,
+    abortable: bool,
+) -> dict[TopicPartition, ErrorCode]:
     """Add partitions to the producer's transaction, or look whether they are in it.
 
     The errors are those that a client gets; `abortable`: it knows TRANSACTION_ABORTABLE.
@@ -79,7 +84,7 @@ async def ask_coordinator(
 
 async def _ask(
     broker: Broker, transaction: AddPartitionsToTxnTransaction
-) -> dict[Place, ErrorCode]:
+) -> dict[TopicPartition, ErrorCode]:
     topic = broker.image.topics.by_name.get(TRANSACTION_STATE)
     if topic is not None and topic.partitions:
         number = partition_for(transaction.transactional_id, len(topic.partitions))

@@ -14,10 +14,9 @@ from barnabas.ports import Bench, Timer, WorkerLost
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.checkpoints import TopicPartition
 from barnabas.server.log.cleaning import selection
 from barnabas.server.log.cleaning.log_state import facts_of, plan_of
-from barnabas.server.log.cleaning.plan import CleanedGroup, Plan, Summary
+from barnabas.server.log.cleaning.plan import CleanedGroup, CleaningPlan, Summary
 from barnabas.server.log.cleaning.stats import CleanerStats
 from barnabas.server.log.cleaning.swap import Swap, discard
 from barnabas.server.log.errors import Exhausted
@@ -25,6 +24,7 @@ from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.shortage import lacking
 from barnabas.wire.backoff import backoff_ms
+from barnabas.wire.partitions import TopicPartition
 
 MIN_READ_BYTES = 64 << 10
 logger = logging.getLogger("barnabas.server")
@@ -61,7 +61,7 @@ class Report(NamedTuple):
 class _Run:
     """A running cleaning."""
 
-    def __init__(self, key: TopicPartition, log: Log, plan: Plan, began_ms: int) -> None:
+    def __init__(self, key: TopicPartition, log: Log, plan: CleaningPlan, began_ms: int) -> None:
         self.key = key
         self.began_ms = began_ms
         self.log = log
@@ -455,7 +455,7 @@ class LogCleaner:
             self._later(0)
 
 
-def _work(plan: Plan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
+def _work(plan: CleaningPlan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
     # Imported where the work is done: in most nodes that is another process.
     from barnabas.server.log.cleaning.compactor import clean
 

@@ -1,4 +1,4 @@
-"""The cleaning itself: from the segments of a `Plan` to `.cleaned` ones, over any disk.
+"""The cleaning itself: from the segments of a `CleaningPlan` to `.cleaned` ones, over any disk.
 
 First the dirty part is read into a map from key to newest offset, then all segments from the oldest
 on are rewritten with what is still needed. It runs for long and decides nothing beyond the plan, so
@@ -18,7 +18,7 @@ from barnabas.server.log import names, offset_index, txn_index
 from barnabas.server.log.checkpoints import read_file
 from barnabas.server.log.cleaning.offset_map import SLOT_BYTES, OffsetMap
 from barnabas.server.log.cleaning.output import CleanedSegment
-from barnabas.server.log.cleaning.plan import CleanedGroup, Plan, Source, Summary
+from barnabas.server.log.cleaning.plan import CleanableSegment, CleanedGroup, CleaningPlan, Summary
 from barnabas.server.log.cleaning.rewrite import Kept, Rewriter, control_kind, keys_of, unwrap_old
 from barnabas.server.log.cleaning.transactions import CleanedTransactions
 from barnabas.server.log.errors import LogDamaged
@@ -34,7 +34,7 @@ COUNT_BYTES = 64 << 20
 """Up to this many dirty bytes, records are counted first to keep the map small."""
 
 
-def clean(plan: Plan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
+def clean(plan: CleaningPlan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
     """Yield each group of segments when it is done, oldest first, then the summary.
 
     Raises `LogDamaged` for invalid data, and `OSError`.
@@ -42,13 +42,13 @@ def clean(plan: Plan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
     return _Cleaning(plan, bench).run()
 
 
-def group_sources(plan: Plan, end_offset: int) -> list[list[Source]]:
+def group_sources(plan: CleaningPlan, end_offset: int) -> list[list[CleanableSegment]]:
     """Group adjacent segments below `end_offset` that fit into one, so segments don't keep
     shrinking. Kafka's bounds: size of data and of either index, and the range of offsets.
     """
     sources = [one for one in plan.sources if one.base < end_offset]
-    groups: list[list[Source]] = []
-    total = Source(0, 0, 0, 0, False)
+    groups: list[list[CleanableSegment]] = []
+    total = CleanableSegment(0, 0, 0, 0, False)
     for at, one in enumerate(sources):
         end = sources[at + 1].base if at + 1 < len(sources) else plan.first_uncleanable
         size = total.size + one.size
@@ -62,7 +62,7 @@ def group_sources(plan: Plan, end_offset: int) -> list[list[Source]]:
         )
         if joins:
             groups[-1].append(one)
-            total = Source(0, size, offset_bytes, time_bytes, False)
+            total = CleanableSegment(0, size, offset_bytes, time_bytes, False)
         else:
             groups.append([one])
             total = one
@@ -70,7 +70,7 @@ def group_sources(plan: Plan, end_offset: int) -> list[list[Source]]:
 
 
 class _Cleaning:
-    def __init__(self, plan: Plan, bench: Bench) -> None:
+    def __init__(self, plan: CleaningPlan, bench: Bench) -> None:
         self._plan = plan
         self._bench = bench
         self._disk: Disk = bench.disk
@@ -95,7 +95,7 @@ class _Cleaning:
     def _path(self, base: int, suffix: str) -> str:
         return f"{self._plan.directory}/{names.offset_name(base)}{suffix}"
 
-    def _dirty(self) -> list[tuple[Source, int]]:
+    def _dirty(self) -> list[tuple[CleanableSegment, int]]:
         """The sources with dirty records, and where each ends."""
         plan = self._plan
         ends = [*(one.base for one in plan.sources[1:]), plan.first_uncleanable]
@@ -116,7 +116,7 @@ class _Cleaning:
                 count += max(0, read_header(batch).records_count)
         return min(most, int((count + 2) / max(self._plan.load_factor, MIN_LOAD)) + 16)
 
-    def _batches(self, source: Source, position: int) -> Iterator[memoryview]:
+    def _batches(self, source: CleanableSegment, position: int) -> Iterator[memoryview]:
         """The batches of a source, read at the throttled rate."""
         file = self._disk.open(self._path(source.base, names.LOG))
         try:
@@ -163,7 +163,7 @@ class _Cleaning:
             newest.latest = max(newest.latest, end - 1)  # there may be a gap before the next
 
     def _map_segment(
-        self, source: Source, newest: OffsetMap, transactions: CleanedTransactions
+        self, source: CleanableSegment, newest: OffsetMap, transactions: CleanedTransactions
     ) -> bool:
         """False when the map is full."""
         start = self._plan.first_dirty
@@ -203,7 +203,7 @@ class _Cleaning:
             return True  # it will be kept as it is, and what is older with it
         return newest.put_all(columns.keys, columns.offset_deltas, header.base_offset)
 
-    def _position(self, source: Source, offset: int) -> int:
+    def _position(self, source: CleanableSegment, offset: int) -> int:
         """The indexed file position from which to read for `offset`."""
         if offset <= source.base or not source.offset_bytes:
             return 0
@@ -220,7 +220,7 @@ class _Cleaning:
 
     def _rewrite(
         self,
-        group: Sequence[Source],
+        group: Sequence[CleanableSegment],
         rewriter: Rewriter,
         transactions: CleanedTransactions,
         old_horizon: int,
@@ -240,7 +240,7 @@ class _Cleaning:
             out.close()
 
     def _rewrite_segment(
-        self, source: Source, out: CleanedSegment, rewriter: Rewriter, keep_deletes: bool
+        self, source: CleanableSegment, out: CleanedSegment, rewriter: Rewriter, keep_deletes: bool
     ) -> None:
         for batch in self._batches(source, 0):
             kept: Kept | None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from barnabas.server.config.log_config import MAX_LONG
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
-from barnabas.server.log.cleaning.plan import LastRecord, Plan, Source
+from barnabas.server.log.cleaning.plan import CleanableSegment, CleaningPlan, LastRecord
 from barnabas.server.log.cleaning.selection import Candidate, LogState, SegmentState, first_dirty
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import Segment, load_first_timestamp, load_max_timestamp
@@ -27,7 +27,7 @@ def facts_of(log: Log, checkpoint: int | None) -> LogState:
     return bare._replace(segments=[_facts(log, at, dirty) for at in range(len(log.segments))])
 
 
-def plan_of(log: Log, candidate: Candidate, now_ms: int) -> Plan:
+def plan_of(log: Log, candidate: Candidate, now_ms: int) -> CleaningPlan:
     """The plan of a cleaning, without the cleaner's settings."""
     bound = candidate.first_uncleanable
     config = log.config
@@ -35,7 +35,7 @@ def plan_of(log: Log, candidate: Candidate, now_ms: int) -> Plan:
         producer_id: LastRecord(entry.batches[-1].last_offset if entry.batches else -1, entry.epoch)
         for producer_id, entry in log.producers.producers.items()
     }
-    return Plan(
+    return CleaningPlan(
         log.path,
         tuple(_source(segment) for segment in log.segments if segment.base_offset < bound),
         tuple(
@@ -57,8 +57,8 @@ def plan_of(log: Log, candidate: Candidate, now_ms: int) -> Plan:
     )
 
 
-def _source(segment: Segment) -> Source:
-    return Source(
+def _source(segment: Segment) -> CleanableSegment:
+    return CleanableSegment(
         segment.base_offset,
         segment.size,
         segment.offset_bytes,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class Source(NamedTuple):
+class CleanableSegment(NamedTuple):
     """A segment that may be cleaned, as the log knows it."""
 
     base: int
@@ -23,12 +23,12 @@ class LastRecord(NamedTuple):
     epoch: int
 
 
-class Plan(NamedTuple):
+class CleaningPlan(NamedTuple):
     """One cleaning of one log. Offsets: dirty from `first_dirty`; `first_uncleanable` is the base
     of the first segment that must not be touched. Sizes are bytes, times ms."""
 
     directory: str
-    sources: tuple[Source, ...]
+    sources: tuple[CleanableSegment, ...]
     """All segments below `first_uncleanable`."""
     later_txns: tuple[int, ...]
     """Bases of the later segments that have a transaction index."""

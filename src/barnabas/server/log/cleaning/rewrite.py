@@ -12,7 +12,7 @@ from barnabas.records.keys import KeyColumns, read_keys
 from barnabas.records.legacy import LegacyMessage, message_crc_valid, unwrap
 from barnabas.records.record import Record, read_records
 from barnabas.server.log.cleaning.offset_map import OffsetMap
-from barnabas.server.log.cleaning.plan import Plan
+from barnabas.server.log.cleaning.plan import CleaningPlan
 from barnabas.server.log.cleaning.transactions import CleanedTransactions
 from barnabas.server.log.errors import LogDamaged
 
@@ -53,7 +53,9 @@ def control_kind(batch: Buffer, header: BatchHeader) -> int | None:
 class Rewriter:
     """One cleaning: batch after batch, in the order of the log."""
 
-    def __init__(self, plan: Plan, newest: OffsetMap, transactions: CleanedTransactions) -> None:
+    def __init__(
+        self, plan: CleaningPlan, newest: OffsetMap, transactions: CleanedTransactions
+    ) -> None:
         self._newest = newest
         self._transactions = transactions
         #: Horizons up to this time have passed.

@@ -10,7 +10,6 @@ from barnabas.server.config.values import ConfigError
 from barnabas.server.internode import Connector
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.kraft.quorum_settings import (
-    Address,
     MetadataLogSettings,
     NetworkSettings,
     sole_voter,
@@ -18,6 +17,7 @@ from barnabas.server.metadata_store.kraft.quorum_settings import (
 from barnabas.server.metadata_store.kraft.snapshotter import SnapshotSettings
 from barnabas.server.metadata_store.raft.node import QuorumSettings
 from barnabas.server.metadata_store.raft.types import Endpoint, ReplicaKey, Voter, VoterSet
+from barnabas.wire.addresses import Address
 from barnabas.wire.message import Message
 
 METADATA_DIRECTORY = "__cluster_metadata-0"

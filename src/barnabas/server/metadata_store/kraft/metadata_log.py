@@ -38,7 +38,7 @@ from barnabas.server.metadata_store.kraft.metadata_reads import MetadataReads
 from barnabas.server.metadata_store.kraft.quorum_client import QuorumClient
 from barnabas.server.metadata_store.kraft.quorum_driver import QuorumDriver
 from barnabas.server.metadata_store.kraft.quorum_fetcher import QuorumFetcher
-from barnabas.server.metadata_store.kraft.quorum_settings import Address, MetadataLogSettings
+from barnabas.server.metadata_store.kraft.quorum_settings import MetadataLogSettings
 from barnabas.server.metadata_store.kraft.voter_changes import VoterChanges, check_named
 from barnabas.server.metadata_store.raft.effects import (
     Append,
@@ -64,6 +64,7 @@ from barnabas.server.metadata_store.raft.roles import Leader
 from barnabas.server.metadata_store.raft.types import NO_NODE, Endpoint, OffsetAndEpoch, VoterSet
 from barnabas.server.metadata_store.slowness import USUAL_SYNC_MS, Slowness
 from barnabas.server.metadata_store.store import ActiveController, Publisher
+from barnabas.wire.addresses import Address
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.leader_change_message import LeaderChangeMessage

@@ -12,7 +12,7 @@ from barnabas.server.internode import Connector, Peer, Refused
 from barnabas.server.metadata_store.kraft.metadata_files import MAX_SNAPSHOT_BYTES
 from barnabas.server.metadata_store.kraft.quorum_client import NO_ANSWER, call
 from barnabas.server.metadata_store.kraft.quorum_driver import QuorumDriver
-from barnabas.server.metadata_store.kraft.quorum_settings import Address, NetworkSettings
+from barnabas.server.metadata_store.kraft.quorum_settings import NetworkSettings
 from barnabas.server.metadata_store.raft.errors import QuorumError
 from barnabas.server.metadata_store.raft.events import (
     FetchAnswered,
@@ -27,6 +27,7 @@ from barnabas.server.metadata_store.raft.messages import (
 )
 from barnabas.server.metadata_store.raft.roles import Candidate, Follower, Leader, Prospective
 from barnabas.server.metadata_store.raft.types import Endpoint, OffsetAndEpoch
+from barnabas.wire.addresses import Address
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.message import Message
 from barnabas.wire.messages.fetch_response import FetchResponse

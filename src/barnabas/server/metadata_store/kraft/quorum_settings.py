@@ -11,12 +11,11 @@ from barnabas.server.metadata.snapshot import BATCH_LIMIT
 from barnabas.server.metadata_store.kraft.snapshotter import SnapshotSettings
 from barnabas.server.metadata_store.raft.node import QuorumSettings
 from barnabas.server.metadata_store.raft.types import Endpoint, ReplicaKey, Voter, VoterSet
+from barnabas.wire.addresses import Address
 from barnabas.wire.message import Message
 
 SEGMENT_BYTES = 1 << 30
 SEGMENT_MS = 604_800_000
-
-Address = tuple[str, int]
 
 
 class NetworkSettings(NamedTuple):

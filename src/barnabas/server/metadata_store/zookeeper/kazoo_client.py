@@ -21,7 +21,6 @@ from barnabas.host.credentials.keystores import client_context
 from barnabas.security.errors import SecurityConfigError
 from barnabas.server.config.zookeeper import PASSWORD, USERNAME, ZooKeeperSettings
 from barnabas.server.metadata_store.zookeeper.port import (
-    Access,
     Create,
     Delete,
     Disconnected,
@@ -30,6 +29,7 @@ from barnabas.server.metadata_store.zookeeper.port import (
     Rejected,
     SetData,
     Znode,
+    ZnodeAcl,
     ZooKeeperError,
 )
 
@@ -43,9 +43,9 @@ CONNECT_TIMEOUT_S: Final = 3.0
 RETRY: Final = {"max_tries": -1, "delay": 0.05, "max_delay": 0.5}
 
 _ACLS: Final = {
-    Access.OPEN: security.OPEN_ACL_UNSAFE,
-    Access.READABLE: [*security.CREATOR_ALL_ACL, *security.READ_ACL_UNSAFE],
-    Access.PRIVATE: security.CREATOR_ALL_ACL,
+    ZnodeAcl.OPEN: security.OPEN_ACL_UNSAFE,
+    ZnodeAcl.READABLE: [*security.CREATOR_ALL_ACL, *security.READ_ACL_UNSAFE],
+    ZnodeAcl.PRIVATE: security.CREATOR_ALL_ACL,
 }
 _REASONS: Final = {
     exceptions.NoNodeError: Reason.NO_NODE,

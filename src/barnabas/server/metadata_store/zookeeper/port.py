@@ -35,7 +35,7 @@ class Rejected(Exception):
         self.reason = reason
 
 
-class Access(Enum):
+class ZnodeAcl(Enum):
     """The ACL of a new znode."""
 
     OPEN = "anybody may do anything"
@@ -57,7 +57,7 @@ class Create(NamedTuple):
     path: str
     data: bytes = b""
     ephemeral: bool = False
-    access: Access = Access.OPEN
+    access: ZnodeAcl = ZnodeAcl.OPEN
 
 
 class SetData(NamedTuple):

@@ -9,12 +9,12 @@ from typing import Final, TypeVar
 from barnabas.ports import Clock
 from barnabas.server.config.zookeeper import CONNECT, ZooKeeperSettings
 from barnabas.server.metadata_store.zookeeper.port import (
-    Access,
     Create,
     Disconnected,
     Operation,
     Rejected,
     Znode,
+    ZnodeAcl,
     ZooKeeperClient,
     ZooKeeperError,
 )
@@ -63,7 +63,7 @@ class Tree:
                 if await self.client.get(whole) is None:
                     # What is above the chroot may be shared with others.
                     inside = len(whole) >= len(self._root)
-                    access = self._access(whole[len(self._root) :]) if inside else Access.OPEN
+                    access = self._access(whole[len(self._root) :]) if inside else ZnodeAcl.OPEN
                     with suppress(Rejected):
                         await self.client.multi([Create(whole, access=access)])
 
@@ -106,7 +106,7 @@ class Tree:
             operation = operation._replace(access=self._access(operation.path))
         return operation._replace(path=self._root + operation.path)
 
-    def _access(self, path: str) -> Access:
+    def _access(self, path: str) -> ZnodeAcl:
         if self.settings.identified and f"{path}/".startswith(f"{PRIVATE}/"):
-            return Access.PRIVATE
-        return Access.READABLE if self.settings.set_acl else Access.OPEN
+            return ZnodeAcl.PRIVATE
+        return ZnodeAcl.READABLE if self.settings.set_acl else ZnodeAcl.OPEN

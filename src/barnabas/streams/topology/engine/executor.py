@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from barnabas.streams.topology.batches import AsyncCalls, InputBatch, OutputBatch
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.expiry import connect_stores
-from barnabas.streams.topology.engine.inputs import CHUNK, InputQueue, Progress
+from barnabas.streams.topology.engine.inputs import CHUNK, InputQueue, UpstreamProgress
 from barnabas.streams.topology.engine.merge import Merge, Ordering, Turn
 from barnabas.streams.topology.engine.metadata import EXACT, SourceTimes, TaskTimes, cursor_entries
 from barnabas.streams.topology.engine.outlets import Outlet
@@ -21,7 +21,7 @@ from barnabas.streams.topology.engine.wiring import wire
 from barnabas.streams.topology.errors import ErrorContext, StreamsError, as_failure
 from barnabas.streams.topology.functions import finished
 from barnabas.streams.topology.graph import SinkNode, SourceNode, descendants
-from barnabas.streams.topology.plan import Plan
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.rows import offset_of
 from barnabas.streams.topology.state.backend import Backend
 from barnabas.streams.topology.state.cache import Cache
@@ -44,7 +44,7 @@ class TaskExecutor:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: TopologyPlan,
         subtopology_id: int,
         partition: int,
         backends: Mapping[str, Backend],
@@ -159,7 +159,7 @@ class TaskExecutor:
         """Say whether the topic has records beyond those that were added."""
         self._merge.queue(topic).has_more = more
 
-    def observe(self, topic: str, progress: Progress) -> None:
+    def observe(self, topic: str, progress: UpstreamProgress) -> None:
         """Take a topic's watermark, which the next `process` applies.
 
         The records before it must have been processed, or only added if the task sorts them.
@@ -485,7 +485,7 @@ class GlobalExecutor:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: TopologyPlan,
         backends: Mapping[str, Backend],
         config: TaskConfig,
         now_ms: int,

@@ -23,7 +23,7 @@ from barnabas.streams.topology.windows import FOREVER, epoch_ms
 CHUNK: Final = 500
 
 
-class Progress(NamedTuple):
+class UpstreamProgress(NamedTuple):
     """What other tasks' commits say about the records that an input has yet to get."""
 
     watermark: int
@@ -115,7 +115,7 @@ class InputQueue:
             self._batches.append(batch)
             self._waiting += count
 
-    def observe(self, progress: Progress) -> None:
+    def observe(self, progress: UpstreamProgress) -> None:
         """Take a watermark. It holds for the records that are not sorted or processed yet."""
         earlier = -1 if self.node.writer is None else self.watermark
         self.watermark, self.idle = max(earlier, progress.watermark), progress.idle

@@ -27,7 +27,7 @@ from barnabas.streams.topology.errors import (
     log_and_fail,
 )
 from barnabas.streams.topology.graph import Node, ProcessorNode, Step
-from barnabas.streams.topology.plan import Plan, SubTopology
+from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.rows import NO_ROW, Origin, Stored
 from barnabas.streams.topology.serdes import Codec, bind
 from barnabas.streams.topology.timing import Timing, sources_of
@@ -98,7 +98,12 @@ class Task:
     """See the module."""
 
     def __init__(
-        self, plan: Plan, sub: SubTopology, partition: int, config: TaskConfig, timing: Timing
+        self,
+        plan: TopologyPlan,
+        sub: SubTopology,
+        partition: int,
+        config: TaskConfig,
+        timing: Timing,
     ) -> None:
         self.application_id = plan.application_id
         self.stored_name = plan.stored_name

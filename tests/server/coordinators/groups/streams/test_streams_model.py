@@ -13,7 +13,7 @@ from barnabas.server.coordinators.groups.context import RequestContext
 from barnabas.server.coordinators.groups.settings import StreamsGroupSettings
 from barnabas.server.coordinators.groups.shard import GroupShard
 from barnabas.server.coordinators.groups.streams.assignor import Candidate, assign
-from barnabas.server.coordinators.groups.streams.group import State, find_group
+from barnabas.server.coordinators.groups.streams.group import StreamsGroupState, find_group
 from barnabas.server.coordinators.groups.streams.heartbeat import Heartbeat, decide
 from barnabas.server.coordinators.groups.streams.member import NO_TASKS, Task, Tasks
 from barnabas.wire.errors import ErrorCode
@@ -214,7 +214,7 @@ def test_no_task_runs_twice_and_the_group_settles(seed: int, rounds: int) -> Non
                 application.beat(thread, thread.epoch)
                 application.check()
         if threads:
-            assert find_group(application.shard.state, "g").state is State.STABLE
+            assert find_group(application.shard.state, "g").state is StreamsGroupState.STABLE
             stateless, stateful = ([Task(name, n) for n in range(PARTITIONS)] for name in "01")
             running = {each.member_id: each.running for each in threads}
             processes = {each.member_id: each.process for each in threads}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.describe_groups_response import DescribedGroup, DescribedGroupMember
 
@@ -15,7 +15,7 @@ NOT_FOUND_FROM: Final = 6
 
 def describe_group(group: ClassicGroup) -> DescribedGroup:
     """Describe a group. Member metadata is included only while it is stable."""
-    stable = group.state is State.STABLE
+    stable = group.state is ClassicGroupState.STABLE
     protocol = group.protocol or ""
     members = [
         DescribedGroupMember(

@@ -23,7 +23,7 @@ RETAINED_SUBSCRIPTION_BYTES: Final = 4 << 20
 unknown."""
 
 
-class State(Enum):
+class ClassicGroupState(Enum):
     """The states of a classic group, by the names that clients see."""
 
     EMPTY = "Empty"
@@ -70,7 +70,7 @@ class ClassicGroup:
 
     def __init__(self, group_id: str, now_ms: int) -> None:
         self.group_id = group_id
-        self.state = State.EMPTY
+        self.state = ClassicGroupState.EMPTY
         self.state_ms = now_ms
         """Wall time of the last change of state; -1 when the log does not say (before Kafka 2.1)."""
         self.generation = 0
@@ -104,7 +104,7 @@ class ClassicGroup:
         partitions of its last consumer-protocol members are unassigned until the next generation.
         """
 
-    def move_to(self, state: State, now_ms: int) -> None:
+    def move_to(self, state: ClassicGroupState, now_ms: int) -> None:
         """Change the state."""
         self.state = state
         self.state_ms = now_ms
@@ -234,7 +234,7 @@ class ClassicGroup:
 
     def supports(self, protocol_type: str, names: list[str]) -> bool:
         """Whether a member with these protocols may join: all members must share one of them."""
-        if self.state is State.EMPTY:
+        if self.state is ClassicGroupState.EMPTY:
             return bool(protocol_type and names)
         return protocol_type == self.protocol_type and any(
             self._supporters[name] == len(self.members) for name in names
@@ -267,10 +267,10 @@ class ClassicGroup:
         self.unsynced.clear()
         if self.members:
             self.protocol = self.select_protocol()
-            self.move_to(State.COMPLETING, now_ms)
+            self.move_to(ClassicGroupState.COMPLETING, now_ms)
         else:
             self.protocol = None
-            self.move_to(State.EMPTY, now_ms)
+            self.move_to(ClassicGroupState.EMPTY, now_ms)
         self.note_subscriptions()
 
     def note_subscriptions(self) -> None:
@@ -299,17 +299,19 @@ class ClassicGroup:
     @property
     def may_expire(self) -> bool:
         """Whether the group may be deleted once its offsets expire: not while an id is pending."""
-        return self.state is State.EMPTY and not self.pending_ids
+        return self.state is ClassicGroupState.EMPTY and not self.pending_ids
 
     @property
     def check_delete(self) -> ErrorCode:
         """The error for DeleteGroups, if any."""
-        return ErrorCode.NONE if self.state is State.EMPTY else ErrorCode.NON_EMPTY_GROUP
+        return (
+            ErrorCode.NONE if self.state is ClassicGroupState.EMPTY else ErrorCode.NON_EMPTY_GROUP
+        )
 
     @property
     def offsets_deletable(self) -> bool:
         """Whether OffsetDelete may touch its offsets at all."""
-        return self.state is State.EMPTY or self.protocol_type == CONSUMER
+        return self.state is ClassicGroupState.EMPTY or self.protocol_type == CONSUMER
 
     def is_subscribed(self, topic: str) -> bool:
         """Whether a member subscribes to the topic. True if the subscriptions are unknown."""
@@ -321,9 +323,9 @@ class ClassicGroup:
         """The time from which an offset's retention runs; None while it cannot expire."""
         if self.protocol_type is None:
             return commit_ms
-        if self.state is State.EMPTY:
+        if self.state is ClassicGroupState.EMPTY:
             return commit_ms if self.state_ms < 0 else self.state_ms
-        if self.state is State.STABLE and self.subscribed is not None:
+        if self.state is ClassicGroupState.STABLE and self.subscribed is not None:
             return commit_ms
         return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember, Protocol
 from barnabas.server.coordinators.groups.classic.rebalance import (
     complete_if_all_joined,
@@ -123,9 +123,9 @@ def _undo_creation(
 def _has_capacity(state: GroupsState, group: ClassicGroup, member_id: str) -> bool:
     limit = state.settings.max_size
     member = group.members.get(member_id)
-    if group.state is State.EMPTY:
+    if group.state is ClassicGroupState.EMPTY:
         return True
-    if group.state is State.PREPARING:
+    if group.state is ClassicGroupState.PREPARING:
         return (member is not None and member.joining is not None) or group.joined < limit
     return member is not None or len(group.members) < limit
 
@@ -226,15 +226,15 @@ def _join_known(
         _add(state, group, context, request, member_id, ticket, effects, now)
         return
     error = group.check_member(member_id, request.group_instance_id)
-    if not error and group.state is State.EMPTY:
+    if not error and group.state is ClassicGroupState.EMPTY:
         error = ErrorCode.UNKNOWN_MEMBER_ID
     if error:
         effects.reply(ticket, refuse_join(error, member_id))
         return
     member = group.members[member_id]
     same = member.protocols == _protocols(request)
-    if (same and group.state is State.COMPLETING) or (
-        same and group.state is State.STABLE and group.leader_id != member_id
+    if (same and group.state is ClassicGroupState.COMPLETING) or (
+        same and group.state is ClassicGroupState.STABLE and group.leader_id != member_id
     ):
         effects.reply(ticket, join_response(group, member_id))
         return
@@ -266,7 +266,7 @@ def _replace_static(
     member = group.replace_static(instance_id, member_id)
     _update(state, group, member, context, request, ticket, effects)
     restart_session(effects, group, member, now)
-    if before is State.STABLE and group.protocol == group.select_protocol():
+    if before is ClassicGroupState.STABLE and group.protocol == group.select_protocol():
         member.joining = None
         assignments = {each.member_id: each.assignment for each in group.members.values()}
         write_generation(effects, group, assignments)
@@ -280,7 +280,7 @@ def _replace_static(
         effects.refused = lambda error: _undo_replacement(
             state, group, member, old, ticket, now, error
         )
-    elif before in (State.STABLE, State.COMPLETING):
+    elif before in (ClassicGroupState.STABLE, ClassicGroupState.COMPLETING):
         prepare(state, group, effects, now)
     else:
         complete_if_all_joined(state, group, effects, now)

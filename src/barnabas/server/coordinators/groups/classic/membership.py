@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.rebalance import (
     complete,
     prepare,
@@ -35,7 +35,7 @@ def heartbeat(state: GroupsState, request: HeartbeatRequest, ticket: Ticket, now
             error = ErrorCode.ILLEGAL_GENERATION
         if not error:
             restart_session(effects, group, group.members[request.member_id], now)
-            if group.state is State.PREPARING:
+            if group.state is ClassicGroupState.PREPARING:
                 error = ErrorCode.REBALANCE_IN_PROGRESS
     return effects.reply(ticket, HeartbeatResponse(error_code=error))
 
@@ -88,8 +88,8 @@ def session_expired(
         return  # the response restarts its session
     else:
         remove_member(group, member, effects)
-        if group.state in (State.STABLE, State.COMPLETING):
+        if group.state in (ClassicGroupState.STABLE, ClassicGroupState.COMPLETING):
             prepare(state, group, effects, now)
             return
-    if group.state is State.PREPARING and group.all_joined:
+    if group.state is ClassicGroupState.PREPARING and group.all_joined:
         complete(state, group, effects, now)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember
 from barnabas.server.coordinators.groups.classic.records import write_generation
 from barnabas.server.coordinators.groups.classic.timers import JoinTimer, SessionTimer, SyncTimer
@@ -65,7 +65,7 @@ def rebalance_or_complete(
     state: GroupsState, group: ClassicGroup, effects: Effects, now: Now
 ) -> None:
     """After a membership change, start a rebalance, or complete the current one if all joined."""
-    if group.state is not State.PREPARING:
+    if group.state is not ClassicGroupState.PREPARING:
         prepare(state, group, effects, now)
     else:
         complete_if_all_joined(state, group, effects, now)
@@ -73,12 +73,12 @@ def rebalance_or_complete(
 
 def prepare(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now) -> None:
     """Start the join phase. An empty group first waits for more members (KIP-134)."""
-    if group.state is State.COMPLETING:
+    if group.state is ClassicGroupState.COMPLETING:
         abandon_assignment(group, effects, now, ErrorCode.REBALANCE_IN_PROGRESS)
     group.unsynced.clear()
     effects.cancel_timer(SyncTimer(group.group_id))
-    group.initial = group.state is State.EMPTY
-    group.move_to(State.PREPARING, now.wall)
+    group.initial = group.state is ClassicGroupState.EMPTY
+    group.move_to(ClassicGroupState.PREPARING, now.wall)
     if group.initial:
         group.new_member_joined = False
         delay = state.settings.initial_rebalance_delay_ms
@@ -95,13 +95,13 @@ def complete_if_all_joined(
     state: GroupsState, group: ClassicGroup, effects: Effects, now: Now
 ) -> None:
     """End the join phase if all members have joined. An initial rebalance waits for its timer."""
-    if group.state is State.PREPARING and not group.initial and group.all_joined:
+    if group.state is ClassicGroupState.PREPARING and not group.initial and group.all_joined:
         complete(state, group, effects, now)
 
 
 def join_timer_expired(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now) -> None:
     """Handle the join timer. An initial rebalance is extended while members keep joining."""
-    if group.state is not State.PREPARING:
+    if group.state is not ClassicGroupState.PREPARING:
         return
     if group.initial and group.new_member_joined and group.remaining_delay_ms:
         group.new_member_joined = False
@@ -127,7 +127,7 @@ def complete(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now
         return
     group.initial = False
     group.next_generation(now.wall)
-    if group.state is State.EMPTY:
+    if group.state is ClassicGroupState.EMPTY:
         write_generation(effects, group, {})
         return
     for member in group.members.values():
@@ -142,7 +142,10 @@ def complete(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now
 
 def sync_timer_expired(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now) -> None:
     """Remove the members that did not send SyncGroup in time."""
-    if group.state not in (State.COMPLETING, State.STABLE) or not group.unsynced:
+    if (
+        group.state not in (ClassicGroupState.COMPLETING, ClassicGroupState.STABLE)
+        or not group.unsynced
+    ):
         return
     for member_id in list(group.unsynced):
         group.remove(member_id)
@@ -174,7 +177,7 @@ def remove_member(group: ClassicGroup, member: ClassicMember, effects: Effects) 
 
 def rebalance_without(state: GroupsState, group: ClassicGroup, effects: Effects, now: Now) -> None:
     """Start or complete a rebalance after members were removed."""
-    if group.state in (State.STABLE, State.COMPLETING):
+    if group.state in (ClassicGroupState.STABLE, ClassicGroupState.COMPLETING):
         prepare(state, group, effects, now)
     else:
         complete_if_all_joined(state, group, effects, now)

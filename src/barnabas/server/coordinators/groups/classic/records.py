@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from barnabas.server.coordinators.core.effects import Effects
 from barnabas.server.coordinators.groups.classic.generation import VALUE_VERSION, GenerationRecord
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember, Protocol
 from barnabas.server.coordinators.groups.records.group_metadata_key import GroupMetadataKey
 from barnabas.server.coordinators.groups.records.group_metadata_value import GroupMetadataValue
@@ -47,7 +47,7 @@ def group_of(group_id: str, value: GroupMetadataValue) -> ClassicGroup:
         )
     group.protocol = value.protocol
     group.leader_id = value.leader
-    group.state = State.STABLE if value.members else State.EMPTY
+    group.state = ClassicGroupState.STABLE if value.members else ClassicGroupState.EMPTY
     group.note_subscriptions()
     return group
 
@@ -58,5 +58,5 @@ def adopt_generation(group: ClassicGroup, record: GenerationRecord) -> None:
         member = group.members.get(member_id)
         if member is not None:
             group.assign(member, assignment)
-    if group.state is State.COMPLETING and group.generation == record.generation:
-        group.move_to(State.STABLE, record.state_ms)
+    if group.state is ClassicGroupState.COMPLETING and group.generation == record.generation:
+        group.move_to(ClassicGroupState.STABLE, record.state_ms)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember
 from barnabas.server.coordinators.groups.classic.rebalance import (
     abandon_assignment,
@@ -37,7 +37,7 @@ def sync_group(state: GroupsState, request: SyncGroupRequest, ticket: Ticket, no
     member.settle()
     if not group.unsynced:
         effects.cancel_timer(SyncTimer(group.group_id))
-    if group.state is State.STABLE:
+    if group.state is ClassicGroupState.STABLE:
         return effects.reply(ticket, _assigned(group, member.assignment))
     if member.syncing is not None:  # a retry: complete the earlier request first
         effects.reply(member.syncing, refuse_sync(ErrorCode.REBALANCE_IN_PROGRESS))
@@ -57,9 +57,9 @@ def _check(group: ClassicGroup, request: SyncGroupRequest) -> ErrorCode:
         request.protocol_name not in (None, group.protocol)
     ):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-    if group.state is State.PREPARING:
+    if group.state is ClassicGroupState.PREPARING:
         return ErrorCode.REBALANCE_IN_PROGRESS
-    return ErrorCode.UNKNOWN_MEMBER_ID if group.state is State.EMPTY else ErrorCode.NONE
+    return ErrorCode.UNKNOWN_MEMBER_ID if group.state is ClassicGroupState.EMPTY else ErrorCode.NONE
 
 
 def _assigned(group: ClassicGroup, assignment: bytes) -> SyncGroupResponse:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember, Protocol
 from barnabas.server.coordinators.groups.classic.rebalance import prepare
 from barnabas.server.coordinators.groups.classic.records import write_generation
@@ -83,7 +83,7 @@ def downgrade(
         source = sources[member_id]
         theirs = _held(group.members[source]) if rebalance else group.target_of(source)
         classic.assign(each, _assignment(state, each.metadata(classic.protocol), theirs))
-    classic.move_to(State.STABLE, now.wall)
+    classic.move_to(ClassicGroupState.STABLE, now.wall)
     write_generation(
         effects, classic, {m.member_id: m.assignment for m in classic.members.values()}
     )

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup
-from barnabas.server.coordinators.groups.classic.group import State as ClassicState
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.consumer.check import check_heartbeat
 from barnabas.server.coordinators.groups.consumer.group import ConsumerGroup
 from barnabas.server.coordinators.groups.consumer.leaving import find_member, leave
@@ -122,7 +121,7 @@ def _find_group(
         if group is None:
             return ConsumerGroup(group_id)
         if isinstance(group, ClassicGroup):
-            if group.state is ClassicState.EMPTY:
+            if group.state is ClassicGroupState.EMPTY:
                 group.write_tombstones(effects)
                 return ConsumerGroup(group_id)
             return upgrade(state, group, context, effects, now)

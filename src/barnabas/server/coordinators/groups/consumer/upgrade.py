@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.member import ClassicMember
 from barnabas.server.coordinators.groups.classic.rebalance import refuse_join, refuse_sync
 from barnabas.server.coordinators.groups.classic.timers import JoinTimer, SessionTimer, SyncTimer
@@ -62,7 +62,7 @@ def upgrade(
     _end_classic_waits(classic, effects)
     classic.write_tombstones(effects)
     _write(group, effects)
-    if classic.state is not State.STABLE:
+    if classic.state is not ClassicGroupState.STABLE:
         # Some partitions are unassigned. Invalidate the hash so that the joining member computes a
         # new target, which a static member that replaces a classic one would not otherwise do.
         group.metadata_hash = ~group.metadata_hash

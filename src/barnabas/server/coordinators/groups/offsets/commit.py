@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup, State
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.classic.rebalance import restart_session
 from barnabas.server.coordinators.groups.consumer.commits import check_commit
 from barnabas.server.coordinators.groups.consumer.group import ConsumerGroup
@@ -178,9 +178,9 @@ def _check_commit(
         return ErrorCode.ILLEGAL_GENERATION
     member_id = request.member_id
     error = check_classic(group, member_id, request.group_instance_id, generation)
-    if not error and group.state is State.COMPLETING:
+    if not error and group.state is ClassicGroupState.COMPLETING:
         error = ErrorCode.REBALANCE_IN_PROGRESS
-    if not error and group.state is not State.EMPTY:
+    if not error and group.state is not ClassicGroupState.EMPTY:
         restart_session(effects, group, group.members[member_id], now)
     return error
 
@@ -194,7 +194,7 @@ def check_classic(
     transactional: bool = False,
 ) -> ErrorCode:
     """Whether this member may commit in this generation."""
-    if generation < 0 and group.state is State.EMPTY:
+    if generation < 0 and group.state is ClassicGroupState.EMPTY:
         return ErrorCode.NONE
     if generation >= 0 or member_id or instance_id is not None:
         error = group.check_member(member_id, instance_id)

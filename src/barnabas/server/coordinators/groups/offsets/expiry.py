@@ -20,14 +20,16 @@ TOMBSTONES_AT_ONCE: Final = 1_000
 """The most offset tombstones in one decision. Those of its last group come on top."""
 
 
-class Progress(NamedTuple):
+class ScanPosition(NamedTuple):
     """Where a scan resumes: the index of a group, and how many of its offsets were kept."""
 
     group: int = 0
     kept: int = 0
 
 
-def expire(state: GroupsState, now: Now, begin: Progress) -> tuple[Effects, Progress | None]:
+def expire(
+    state: GroupsState, now: Now, begin: ScanPosition
+) -> tuple[Effects, ScanPosition | None]:
     """Write tombstones for what has expired, starting at `begin`.
 
     Returns where to resume, or None when the scan is complete. Changes between two decisions shift
@@ -40,14 +42,14 @@ def expire(state: GroupsState, now: Now, begin: Progress) -> tuple[Effects, Prog
     for at in range(begin.group, len(names)):
         budget = min(SCANNED_AT_ONCE - scanned, TOMBSTONES_AT_ONCE - len(effects.records))
         if budget <= 0:
-            return effects, Progress(at, kept)
+            return effects, ScanPosition(at, kept)
         group = state.groups[names[at]]
         offsets = islice(_offsets(state, group.group_id, kept), budget)
         seen, expired = _expire_some(state, group, offsets, now, effects)
         scanned += 1 + seen
         held = state.offsets.count_of(group.group_id)
         if kept + seen < held:
-            return effects, Progress(at, kept + seen - expired)
+            return effects, ScanPosition(at, kept + seen - expired)
         pending = state.offsets.holds_pending(group.group_id)
         if expired == held and not pending and group.may_expire:
             group.write_tombstones(effects)

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
+
+from barnabas.wire.partitions import TopicIdPartition
 
 if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.share.group import Assignment
-
-_Partition: TypeAlias = tuple[bytes, int]
 
 
 def assign(
@@ -24,7 +24,7 @@ def assign(
 ) -> dict[str, Assignment]:
     """Each member's target. `subscriptions` holds topic ids by member id."""
     # Topics with the same subscribers are balanced together.
-    pools: dict[tuple[str, ...], list[_Partition]] = {}
+    pools: dict[tuple[str, ...], list[TopicIdPartition]] = {}
     member_ids = sorted(subscriptions)
     for topic in sorted(assignable):
         members = tuple(each for each in member_ids if topic in subscriptions[each])
@@ -41,12 +41,14 @@ def assign(
 
 
 def _spread(
-    members: Sequence[str], partitions: Sequence[_Partition], previous: Mapping[str, Assignment]
-) -> Iterator[tuple[str, _Partition]]:
+    members: Sequence[str],
+    partitions: Sequence[TopicIdPartition],
+    previous: Mapping[str, Assignment],
+) -> Iterator[tuple[str, TopicIdPartition]]:
     sharing = -(-len(members) // len(partitions))
     least, extra = divmod(sharing * len(partitions), len(members))
     vacant = Counter(dict.fromkeys(partitions, sharing))
-    held: dict[str, set[_Partition]] = {}
+    held: dict[str, set[TopicIdPartition]] = {}
     for member_id in members:
         before = previous.get(member_id, {})
         kept = [(t, p) for t in sorted(before) for p in sorted(before[t]) if vacant[t, p]]

@@ -32,7 +32,7 @@ TOPIC_BYTES: Final = 600
 GROUP_BYTES: Final = 2_000
 
 
-class State(Enum):
+class ShareGroupState(Enum):
     """The states of a share group, by the names that clients see."""
 
     EMPTY = "Empty"
@@ -121,9 +121,9 @@ class ShareGroup(ExtensionGroup):
         return self._members
 
     @property
-    def state(self) -> State:
+    def state(self) -> ShareGroupState:
         """Stable if it has members."""
-        return State.STABLE if self._members else State.EMPTY
+        return ShareGroupState.STABLE if self._members else ShareGroupState.EMPTY
 
     @property
     def stored_bytes(self) -> int:

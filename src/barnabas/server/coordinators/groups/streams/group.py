@@ -42,7 +42,7 @@ GROUP_BYTES: Final = 2_000
 NO_TOPOLOGY: Final = Topology(StreamsGroupTopologyValue(epoch=-1))
 
 
-class State(Enum):
+class StreamsGroupState(Enum):
     """The states of a streams group, by the names that clients see."""
 
     EMPTY = "Empty"
@@ -107,16 +107,16 @@ class StreamsGroup(ExtensionGroup):
         return self.metadata.epoch
 
     @property
-    def state(self) -> State:
+    def state(self) -> StreamsGroupState:
         """See `ExtensionGroup`."""
         if not self._members:
-            return State.EMPTY
+            return StreamsGroupState.EMPTY
         if self.metadata.validated_topology_epoch != self.topology.epoch:
-            return State.NOT_READY
+            return StreamsGroupState.NOT_READY
         if self.epoch > self.assignment_epoch:
-            return State.ASSIGNING
+            return StreamsGroupState.ASSIGNING
         done = all(each.reconciled_to(self.assignment_epoch) for each in self._members.values())
-        return State.STABLE if done else State.RECONCILING
+        return StreamsGroupState.STABLE if done else StreamsGroupState.RECONCILING
 
     @property
     def unassigned(self) -> bool:

@@ -7,8 +7,7 @@ from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
-from barnabas.server.coordinators.groups.classic.group import ClassicGroup
-from barnabas.server.coordinators.groups.classic.group import State as ClassicState
+from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
 from barnabas.server.coordinators.groups.records.streams_group_metadata_value import (
     LastAssignmentConfig,
     StreamsGroupMetadataValue,
@@ -171,7 +170,7 @@ class _Decision:
         if self.joins and found is None:
             return StreamsGroup(group_id)
         if self.joins and isinstance(found, ClassicGroup):
-            if found.state is not ClassicState.EMPTY:
+            if found.state is not ClassicGroupState.EMPTY:
                 text = f"Group {group_id} has members of the classic protocol; stop them all first."
                 raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, text)
             found.write_tombstones(self.effects)
