@@ -1,5 +1,8 @@
-"""The Kafka client: pure cores, with an asyncio API and a blocking API on top.
+"""The Kafka client: pure state machines, with an asyncio API and a blocking API on top.
 
-`cluster` holds connections and metadata; `producer`, `consumer`, `fetching` and `admin` use it.
+Begin with `cluster`, which holds a client's connections and metadata. It opens connections through
+`dialer`, and each one is a `connection.Connection`. `producer`, `consumer`, `fetching` and `admin`
+all send their requests through a `Cluster`.
+
 `membership` keeps a member in its group, and `processing` runs handlers in parallel.
 """

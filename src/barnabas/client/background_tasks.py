@@ -15,7 +15,7 @@ class BackgroundTasks:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def start(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run `work` unless it is running already."""
+        """Start `work` as a task, unless a task of this name is already running."""
         if name in self._tasks:
             return
 
@@ -38,7 +38,7 @@ class BackgroundTasks:
         return [task for name, task in self._tasks.items() if name.startswith(prefix)]
 
     async def cancel(self) -> None:
-        """End all of them."""
+        """Cancel all tasks and wait until they have ended."""
         await cancel_all(self._tasks.values())
 
 

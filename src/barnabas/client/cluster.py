@@ -39,7 +39,7 @@ OTHER_LOOP = (
 )
 
 _ANY = -1
-"""Stands for "whichever node answers" among the connections being opened."""
+"""The key in `Cluster._opening` for a connection attempt that may use any node."""
 
 
 class Cluster:
@@ -93,12 +93,12 @@ class Cluster:
 
     @property
     def login_error(self) -> AuthenticationFailed | None:
-        """Why a node has refused this client's logins for some seconds; None when none does."""
+        """The error if a node has refused this client's logins for several seconds, else None."""
         return self._dialer.login_error
 
     @property
     def connections_opened(self) -> int:
-        """How many connections this client has opened in all."""
+        """The total number of connections that this client has opened."""
         return self._dialer.opened
 
     def on_login_error(self, callback: Callable[[AuthenticationFailed], None]) -> None:
@@ -106,7 +106,11 @@ class Cluster:
         self._dialer.on_login_error = callback
 
     def _check_loop(self) -> None:
-        """Sockets belong to the loop that opened them: on another one no response would ever come."""
+        """Raise `RuntimeError` if the client is used on a second event loop.
+
+        Sockets belong to the event loop that opened them, so on another one no response would
+        arrive.
+        """
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop = loop
@@ -131,7 +135,7 @@ class Cluster:
                 raise CannotConnect(f"node {node} is not in the cluster's metadata")
             task = asyncio.ensure_future(self._open(node, address.host, address.port))
             self._opening[node] = task
-        # A caller that gives up must not tear down what others wait for.
+        # Shield the task, so that cancelling one caller doesn't cancel it for the others.
         return await asyncio.shield(task)
 
     async def _open(self, node: int, host: str, port: int) -> Connection:
@@ -160,7 +164,7 @@ class Cluster:
         return next((each for each in known if each is not None and not each.closed), None)
 
     async def any_connection(self) -> Connection:
-        """An open connection to whichever node answers. Raises `CannotConnect`."""
+        """Return an open connection to any node, opening one if needed. Raises `CannotConnect`."""
         self._check_loop()
         if (connection := self._any_open()) is not None:
             return connection
@@ -211,17 +215,17 @@ class Cluster:
         node: int | None = None,
         timeout_ms: int | None = None,
     ) -> Response:
-        """One request to `node` (default: any node), once."""
+        """Send one request to `node` (default: any node) and return the response, without retries."""
         connection = await (self.any_connection() if node is None else self.connection(node))
         return await connection.request(request, response, timeout_ms=timeout_ms)
 
     async def retrying(
         self, attempt: Callable[[], Awaitable[Result]], timeout_ms: int | None = None
     ) -> Result:
-        """Repeat `attempt` after retriable errors and lost connections, with growing pauses.
+        """Repeat `attempt` after retriable errors and lost connections, with exponential backoff.
 
-        Raises the last error when time is up (default `api_timeout_ms`), and `CannotConnect` at
-        once when no node was reached yet.
+        Raises the last error after `timeout_ms` (default `api_timeout_ms`). `AuthenticationFailed`
+        and errors that are not retriable are raised immediately.
         """
         clock = self.ports.clock
         limit = self.config.api_timeout_ms if timeout_ms is None else timeout_ms
@@ -251,7 +255,7 @@ class Cluster:
     async def refresh(
         self, topics: Iterable[str] | None = (), *, create: bool = False
     ) -> MetadataResponse:
-        """Ask for the metadata of `topics` (None: of all). `create` lets the node create them."""
+        """Fetch the metadata of `topics` (None: all). `create` allows automatic topic creation."""
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=create)
         response = await self._request_metadata(request)
@@ -264,13 +268,17 @@ class Cluster:
         for node, connection in list(self._connections.items()):
             now = self.metadata.nodes.get(node)
             if now is not None and (now.host, now.port) != (connection.host, connection.port):
-                del self._connections[node]  # the node has moved; another one may be there now
+                # The node's address has changed, and another node may be at the old one.
+                del self._connections[node]
                 connection.close()
         return response
 
     def suspect(self, node: int) -> None:
-        """A leader could not complete a write, or has no records. It may be cut off and unaware
-        that it was replaced, so the next refresh uses another node."""
+        """Make the next metadata refresh avoid `node`.
+
+        Call this when a leader could not complete a write, or returns no records. It may be cut off
+        from the cluster, and unaware that it was replaced.
+        """
         self._suspect = node
 
     async def _metadata_source(self) -> Connection:
@@ -285,7 +293,9 @@ class Cluster:
         """Request metadata from any node. A node that fails is tried last next time."""
         connection = await self._metadata_source()
         for node, each in list(self._connections.items()):
-            if each is connection:  # ask another node next time: this one's metadata may be stale
+            # Move this connection to the end, so that the next refresh uses another node. This
+            # node's metadata may be stale.
+            if each is connection:
                 self._connections[node] = self._connections.pop(node)
         try:
             return await connection.request(request, MetadataResponse)
@@ -296,9 +306,9 @@ class Cluster:
     async def topic(
         self, name: str, *, create: bool = False, timeout_ms: int | None = None
     ) -> TopicState:
-        """A topic whose partitions are known; waits for one that is being created.
+        """Fetch a topic's metadata, waiting for its partitions if the topic is being created.
 
-        Raises `KafkaError`: UNKNOWN_TOPIC_OR_PARTITION at once unless `create`.
+        Raises `KafkaError`. Without `create`, UNKNOWN_TOPIC_OR_PARTITION is raised without retries.
         """
         needs = "Write (and Create, if it is new)" if create else "Read"
 

@@ -1,4 +1,4 @@
-"""A column of keys or values in two buffers: what `send_columns` takes and `Batch.buffers` gives."""
+"""A column of keys or values in flat buffers, for `send_columns` and from `Batch.buffers`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A store on a compacted topic: every process reads all of it, and each key's last value counts."""
+"""A key-value store on a compacted topic.
+
+Every process that uses the store reads the entire topic, and the last value of each key wins.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from barnabas.wire.lineage import ROLLBACK_EPOCHS
 
 Entry: TypeAlias = tuple[bytes, bytes | None]
 Apply: TypeAlias = Callable[[bytes, bytes | None, int], None]
-"""Gets each record's key, value and offset."""
+"""A callback that receives each record's key, value and offset."""
 NEW_TOPIC_MS: Final = 30_000
 _UNKNOWN: Final = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
@@ -35,9 +38,10 @@ class UnusableTopic(Exception):
 async def ensure_topic(
     admin: Admin, name: str, partitions: int, factor: int | None, configs: Mapping[str, str]
 ) -> bool:
-    """Create a topic unless it exists, and say whether it is new. Raises `UnusableTopic`.
+    """Create a topic unless it exists, and return whether it is new. Raises `UnusableTopic`.
 
-    Without a `factor` it has as many replicas as there are brokers, up to three.
+    `factor` is the replication factor. If it is None, the topic gets one replica per broker, up to
+    three.
     """
     if factor is None:
         factor = min(3, await _count_brokers(admin, name))
@@ -52,14 +56,18 @@ async def ensure_topic(
                 return False
             text = f"the topic {name} does not exist, and the user needs Create on it"
             raise UnusableTopic(text) from cause
-        if name in await admin.list_topics(list_internal=True):  # the factor may be checked first
+        # The broker may reject the replication factor before it checks whether the topic exists.
+        if name in await admin.list_topics(list_internal=True):
             return False
         raise UnusableTopic(f"the topic {name} can't be created: {cause}") from cause
     return True
 
 
 async def _count_brokers(admin: Admin, topic: str) -> int:
-    """A broker that has just started answers before it lists any broker, even itself."""
+    """Return the number of brokers, waiting until the cluster lists at least one.
+
+    A broker that has just started responds before it lists any broker, even itself.
+    """
     deadline = monotonic_ms() + NEW_TOPIC_MS
     while not (brokers := (await admin.describe_cluster()).brokers):
         if monotonic_ms() >= deadline:
@@ -69,9 +77,10 @@ async def _count_brokers(admin: Admin, topic: str) -> int:
 
 
 async def _is_missing(admin: Admin, name: str) -> bool:
-    """Whether the topic is missing.
+    """Whether the topic is known not to exist.
 
-    False if the admin may not describe it: the client that uses the topic may be another user.
+    Returns False if the admin client may not describe the topic, because the client that uses the
+    topic may log in as a different user.
     """
     try:
         await admin.describe_topics([name])
@@ -81,7 +90,10 @@ async def _is_missing(admin: Admin, name: str) -> bool:
 
 
 class CompactedTopic:
-    """Appends to a compacted topic, and follows it from its beginning with its own consumer."""
+    """Appends records to a compacted topic, and follows the topic from its beginning.
+
+    It creates a consumer for that. The admin client and the producer belong to the caller.
+    """
 
     log = logging.getLogger("barnabas.client")
 
@@ -93,7 +105,11 @@ class CompactedTopic:
         settings: Mapping[str, object],
         layout: tuple[int, int | None, Mapping[str, str]],
     ) -> None:
-        """`settings` are the consumer's. `layout` is a new topic's partitions, factor and configs."""
+        """Create the consumer from `settings`, without connecting.
+
+        `layout` is the number of partitions, the replication factor and the configs to use if the
+        topic must be created.
+        """
         self.topic = topic
         self.partitions: list[tuple[str, int]] = []
         self._admin, self._producer, self._layout = admin, producer, layout
@@ -101,18 +117,23 @@ class CompactedTopic:
         self._consumer: Consumer[bytes, bytes] = Consumer({**settings, **reading})
         self._reader: asyncio.Task[None] | None = None
         self.login_error: AuthenticationFailed | None = None
-        """Set while the reader's login is refused. An idle producer would not notice."""
+        """The error while the consumer's login is refused. An idle producer would not notice it."""
         self.forget: Callable[[], None] | None = None
-        """If set, it is called after a rollback of the brokers' disks, and all is applied again."""
+        """An optional callback that discards the state built from the records.
+
+        It is called when the brokers' disks were rolled back to an older copy. All records are then
+        applied again.
+        """
         self._epochs: dict[tuple[str, int], int] = {}
         self._rewinding = asyncio.Lock()
 
     async def start(self, apply: Apply, *, read_committed: bool = False) -> None:
-        """Create the topic if needed and apply its records; later ones follow as they are read.
+        """Create the topic if necessary, and pass its existing records to `apply`.
 
-        A record that `apply` can't parse is logged and skipped; if that is not safe, `apply` must
-        catch the error. With `read_committed` it does not wait for open transactions.
-        Raises `UnusableTopic`.
+        Later records are applied in the background as they are read. A record that `apply` can't
+        parse is logged and skipped. If skipping is not safe, `apply` must catch the error itself.
+
+        With `read_committed` this does not wait for open transactions. Raises `UnusableTopic`.
         """
         partitions, factor, configs = self._layout
         configs = {**configs, "cleanup.policy": "compact"}
@@ -129,7 +150,10 @@ class CompactedTopic:
         await self._consumer.assign(self.partitions)
 
     async def _until_known(self, step: Callable[[], Awaitable[object]]) -> None:
-        """Each broker learns of a new topic some time after the controller has created it."""
+        """Run `step`, and retry it for up to `NEW_TOPIC_MS` while the topic is unknown.
+
+        Each broker learns of a new topic some time after the controller has created it.
+        """
         deadline = monotonic_ms() + NEW_TOPIC_MS
         while True:
             try:
@@ -146,7 +170,10 @@ class CompactedTopic:
             await _sleep(50)
 
     async def check_compacted(self) -> None:
-        """Raises `UnusableTopic` if the topic has another policy, as far as the admin may know."""
+        """Raise `UnusableTopic` unless the topic's `cleanup.policy` is exactly `compact`.
+
+        The check is skipped if the admin client can't read the topic's configs.
+        """
         resource = ConfigResource(ResourceType.TOPIC, self.topic)
         with suppress(AdminError):
             found = await self._admin.describe_configs([resource], ["cleanup.policy"])
@@ -177,13 +204,16 @@ class CompactedTopic:
                     self.log.warning("Ignoring the record in %s: %s", place, type(error).__name__)
 
     async def append(self, entries: Sequence[Entry]) -> None:
-        """Return once the records are stored. They may not have been applied yet."""
+        """Write the records and wait until they are stored. They may not have been applied yet."""
         assert self._producer is not None
         for delivery in [self._producer.send(self.topic, v, key=k) for k, v in entries]:
             await delivery
 
     async def read_to_end(self) -> None:
-        """Wait until all records stored before this call are applied, open transactions too."""
+        """Wait until all records stored before this call are applied.
+
+        This includes waiting for open transactions to end.
+        """
         await self.catch_up(read_committed=False)
 
     async def catch_up(self, *, read_committed: bool) -> list[int]:
@@ -200,6 +230,7 @@ class CompactedTopic:
         return [ends[name].offset for name in self.partitions]
 
     async def _rewind_if_rolled_back(self, epochs: dict[tuple[str, int], int]) -> None:
+        """Read the topic again from its beginning if a jump in a leader epoch shows a rollback."""
         async with self._rewinding:
             steps = (epoch - self._epochs.get(name, epoch) for name, epoch in epochs.items())
             if self.forget is not None and max(map(abs, steps), default=0) > ROLLBACK_EPOCHS // 2:
@@ -212,14 +243,17 @@ class CompactedTopic:
             self._epochs = epochs
 
     def _check_reader(self) -> None:
-        """If `apply` has ended the reader, the position is past records that were never applied."""
+        """Raise `ClientError` if the reading task has failed, such as by an error from `apply`.
+
+        The consumer's position may then be past records that were never applied.
+        """
         reader = self._reader
         if reader is not None and reader.done() and not reader.cancelled():
             error = reader.exception()
             raise ClientError(f"reading the topic {self.topic} has failed: {error!r}") from error
 
     async def close(self) -> None:
-        """Stop reading. The admin client and the producer are the caller's to close."""
+        """Stop reading. The caller must close the admin client and the producer."""
         if self._reader is not None:
             self._reader.cancel()
             await asyncio.wait([self._reader])

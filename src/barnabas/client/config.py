@@ -13,13 +13,13 @@ PARTITION_FETCH_BYTES = 1_048_576
 
 @dataclass(frozen=True, slots=True)
 class ClientConfig:
-    """What every client needs. Times are milliseconds, sizes bytes."""
+    """The settings that all kinds of client share. Times are milliseconds, sizes are bytes."""
 
     client_id: str = "barnabas"
     request_timeout_ms: int = 30_000
     socket_connection_setup_timeout_ms: int = 10_000
     socket_connection_setup_timeout_max_ms: int = 30_000
-    """An address that could not be reached gets more time at each attempt, up to this."""
+    """The setup timeout for an address grows with each failed attempt, up to this limit."""
     reconnect_backoff_ms: int = 50
     reconnect_backoff_max_ms: int = 1_000
     """The wait before reconnecting to an unreachable address grows with each failure, up to this."""
@@ -27,23 +27,26 @@ class ClientConfig:
     retry_backoff_max_ms: int = 1_000
     metadata_max_age_ms: int = 300_000
     rebootstrap: bool = True
-    """Whether the bootstrap addresses are tried again when no known node answers (KIP-899)."""
+    """Whether to try the bootstrap addresses again when no known node responds (KIP-899)."""
     api_timeout_ms: int = 60_000
     """How long a call is repeated after retriable errors (Kafka: default.api.timeout.ms)."""
     max_response_bytes: int = 128 * 1024 * 1024
-    """A longer response ends the connection; Kafka's clients have no such bound."""
+    """A larger response closes the connection. Kafka's clients have no such limit."""
     security: ClientSecurity = ClientSecurity()  # noqa: RUF009 (frozen)
 
 
 @dataclass(frozen=True, slots=True)
 class ProducerConfig:
-    """How records are gathered and sent."""
+    """The settings that control how a producer batches and sends records."""
 
     acks: int = -1
     enable_idempotence: bool = True
     batch_size: int = 524_288
-    """Java's default is 16 KiB. A batch costs the same Python work whatever its size, and takes only the
-    memory that its records need."""
+    """The size limit of a batch. It is much larger than Java's default of 16 KiB.
+
+    A batch costs the same work in Python whatever its size, and takes only the memory that its
+    records need.
+    """
     linger_ms: int = 5
     compression: Codec = Codec.NONE
     compression_level: int | None = None
@@ -59,7 +62,7 @@ class ProducerConfig:
     max_block_ms: int = 60_000
     """How long a record waits for the metadata of its topic."""
     partitioner: str = "default"
-    """One of `partitioner.HASHES`: Java's choice, or one of librdkafka's by its name."""
+    """A key of `partitioner.HASHES`: "default" for Java's partitioner, or a librdkafka name."""
     partitioner_ignore_keys: bool = False
     partitioner_adaptive_partitioning_enable: bool = True
 
@@ -78,22 +81,25 @@ class ProducerConfig:
 
 @dataclass(frozen=True, slots=True)
 class FetchConfig:
-    """How records are fetched."""
+    """The settings that control how records are fetched."""
 
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500
     fetch_max_bytes: int = 50 * 1024 * 1024
     max_partition_fetch_bytes: int = PARTITION_FETCH_BYTES
     shared_fetch_bytes: int = 0
-    """With few partitions each may return more than that, up to this total."""
+    """A byte budget that is divided among the assigned partitions.
+
+    A partition may return its share of this if that exceeds `max_partition_fetch_bytes`.
+    """
     read_committed: bool = False
     max_inflated_batch_bytes: int = 256 * 1024 * 1024
     """Refuse a compressed batch that inflates beyond this."""
     client_rack: str = ""
-    """Where this reader is: a leader may send it to a closer replica (KIP-392)."""
+    """The client's rack, which lets a leader redirect it to a closer replica (KIP-392)."""
     replica_max_age_ms: int = 300_000
-    """How long a closer replica is used before the leader is asked again."""
+    """How long the client reads from a closer replica before it returns to the leader."""
     reset_out_of_range: bool = False
-    """Leave partitions whose position is not in the log to `FetchCore.out_of_range`."""
+    """Whether positions outside the log go to `FetchCore.out_of_range`, for the caller to reset."""
     sessions: bool = False
-    """Name in a request only what changed since the last one (KIP-227)."""
+    """Whether to use fetch sessions, in which a request lists only what has changed (KIP-227)."""

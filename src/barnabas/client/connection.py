@@ -1,4 +1,37 @@
-"""One socket to one node: carries out what `Exchange` decides, and watches the time."""
+"""One connection to one node: its socket, login, request timeouts and throttling.
+
+`Exchange` (`exchange.py`) encodes the requests and matches the responses to them. `Connection` does
+the I/O, and is in one of these states:
+
+| state           fields                        what happens to a new request
+| opening         `open` has not returned       only `open` sends: ApiVersions, then the login
+| ready           `_error` is None              it is written immediately
+| throttled       `_throttle` is set            its bytes wait in `_held`
+| logging in      `_awaiting_login` is a list   it waits in that list, not yet encoded
+| closed          `_error` is set               its callback gets `_error` immediately
+
+A response with a throttle time (KIP-219) throttles the connection until a timer ends that. A new
+login (KIP-368) starts with the first request after `_reauthenticate_ms`, and the waiting requests
+are sent when it is complete. A connection can be throttled while it logs in.
+
+`_fail` closes the connection, from any state. It is called by `close`, and after a request timeout,
+a malformed response, a failed login or the loss of the socket.
+
+Invariants:
+
+* Closed is final, and the first error is kept. A connection never reconnects: `Cluster` opens a new
+  one.
+* Requests are written in the order in which `send` was called, even if they had to wait. The
+  producer's sequence numbers depend on that.
+* If `send` does not raise, its callback is called exactly once, with the response or with an error.
+  The call may happen before `send` returns.
+* One request that times out closes the connection and fails all others, because the node responds
+  in order and later responses would wait behind it. The node may still have executed any of those
+  requests.
+* A request that expects no response (acks=0) is reported as sent only while the connection is not
+  throttled and the transport's write buffer is below its limit. Until then its callback waits in
+  `_unsent`. This is the only backpressure on such a producer.
+"""
 
 from __future__ import annotations
 
@@ -29,18 +62,22 @@ from barnabas.wire.spares import Spares
 
 Response = TypeVar("Response", bound=Message)
 Callback = Callable[[Message | None, Exception | None], None]
-"""Called exactly once, on the loop: with the response, or with the reason why there is none."""
+"""Called exactly once, on the event loop, with (response, None) or (None, error).
+
+A request that expects no response gets (None, None) when it has been written.
+"""
 
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
-#: The part of a session's lifetime after which the next request is preceded by a new login.
+#: The fraction of a SASL session's lifetime after which the next request triggers a new login.
 REAUTHENTICATE_AFTER: Final = 0.85
-#: A new login waits behind earlier requests, and a JoinGroup may take minutes.
+#: The timeout of a login request that is queued behind other requests. It is long because one of
+#: those may be a JoinGroup, which can take minutes.
 QUEUED_LOGIN_TIMEOUT_MS: Final = 600_000
 _TLS_ALERT: Final = b"\x15\x03"
 
 
 def _pending() -> tuple[asyncio.Future[Message], Callback]:
-    """A future, and the callback that settles it."""
+    """Return a future, and the `Callback` that completes it."""
     future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
 
     def settle(message: Message | None, error: Exception | None) -> None:
@@ -83,7 +120,8 @@ class Connection:
         )
         self._buffer = memoryview(bytearray(RECEIVE_BUFFER_BYTES))
         self._in_place = False
-        """The next bytes go to where the response stays."""
+        """Whether the next bytes are read directly into a large response's buffer, not `_buffer`.
+        """
         self._expected = 1
         self._transport: Transport | None = None
         self._error: ClientError | None = None
@@ -96,7 +134,8 @@ class Connection:
         self.peer_certificate: bytes | None = None
         self._responses = 0
         self._peer_closed = False
-        #: When to log in again (monotonic ms), and the requests that wait until that is done.
+        #: When the next login is due, in monotonic ms. Requests wait in `_awaiting_login` during
+        #: it.
         self._reauthenticate_ms: int | None = None
         self._reauthenticating: asyncio.Task[None] | None = None
         self._awaiting_login: list[tuple[Callable[[], None], Callback]] | None = None
@@ -112,8 +151,10 @@ class Connection:
         port: int,
         setup_ms: int | None = None,
     ) -> Connection:
-        """Connect and agree on versions, within `setup_ms` (default: as `config` says). Raises
-        `CannotConnect`."""
+        """Connect, negotiate API versions and log in. Raises `CannotConnect`.
+
+        The time limit is `setup_ms`, by default the connection setup timeout in `config`.
+        """
         self = cls(ports, config, host, port)
         setup_s = (
             config.socket_connection_setup_timeout_ms if setup_ms is None else setup_ms
@@ -133,7 +174,8 @@ class Connection:
             self.close()
             raise CannotConnect(f"{host}:{port} did not answer within {setup_s:g} s") from None
         except (OSError, ClientError, KafkaError, ValueError, OverflowError, RuntimeError) as error:
-            # Also names and ports that no resolver takes, and an interpreter that is ending.
+            # The last three cover host names and ports that the resolver rejects, and an
+            # interpreter that is shutting down.
             self.close()
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             if not reason.startswith(f"{host}:{port}"):
@@ -150,7 +192,7 @@ class Connection:
         return self
 
     async def _secured(self) -> StreamProtocol:
-        """This connection, behind TLS if the settings ask for it."""
+        """Return the socket's protocol: this connection, wrapped in TLS if configured."""
         settings = self._config.security.tls
         if settings is None:
             return self
@@ -200,12 +242,17 @@ class Connection:
 
     @property
     def closed_on_first_request(self) -> bool:
-        """Whether the node closed it on the first request, as a listener that requires a login
-        does."""
+        """Whether the node closed the connection at the first request after ApiVersions.
+
+        A listener that requires a login does that to a client without one.
+        """
         return self._error is not None and self._responses == 1 and self._peer_closed
 
     async def check_no_login_needed(self) -> None:
-        """Ask whether the listener has SASL. Raises `AuthenticationFailed` if so, and `ClientError`."""
+        """Raise `AuthenticationFailed` if the listener requires SASL and the client has no login.
+
+        It finds out with a SaslHandshake request, which may raise `ClientError`.
+        """
         from barnabas.wire.messages.sasl_handshake_request import SaslHandshakeRequest
         from barnabas.wire.messages.sasl_handshake_response import SaslHandshakeResponse
 
@@ -248,7 +295,7 @@ class Connection:
         return self._exchange.outstanding + len(self._awaiting_login or ())
 
     def use_spares(self, spares: Spares) -> None:
-        """Large responses take their memory from there from now on."""
+        """Make large responses reuse memory from the pool `spares`."""
         self._exchange.frames.spares = spares
 
     def supports(self, request: type[Message]) -> bool:
@@ -256,7 +303,7 @@ class Connection:
         return self._exchange.supports(request)
 
     def version(self, request: type[Message], at_most: int = 32_767) -> int:
-        """The version in which this request goes out. Raises `UnsupportedVersion`."""
+        """Return the API version to use for this request type. Raises `UnsupportedVersion`."""
         return self._exchange.version(request, at_most)
 
     def send(
@@ -268,10 +315,12 @@ class Connection:
         timeout_ms: int | None = None,
         version: int | None = None,
     ) -> None:
-        """Send without waiting. With `response=None` there is no answer: called back once the
-        bytes are the kernel's, or few enough.
+        """Send a request without waiting. `callback` receives the response or the error.
 
-        Raises `UnsupportedVersion` or `KafkaError` when the request can't be written.
+        Pass `response=None` if no response is expected. The callback is then called once the
+        request is written and the transport's buffer is below its limit.
+
+        Raises `UnsupportedVersion` or `KafkaError` if the request can't be encoded.
         """
         due_ms = self._reauthenticate_ms
         if due_ms is None or self._error is not None or self._clock.monotonic_ms() < due_ms:
@@ -325,8 +374,10 @@ class Connection:
                 self._transport.writelines(buffers)
 
     def _throttled(self, throttle_ms: int) -> None:
-        """Send nothing for `throttle_ms`, at most the request timeout, so that no node keeps us
-        waiting for ever."""
+        """Hold back new requests for `throttle_ms`.
+
+        The time is capped at the request timeout, so that a node can't stall the client for ever.
+        """
         throttle_ms = min(throttle_ms, self._config.request_timeout_ms)
         until_ms = self._clock.monotonic_ms() + throttle_ms
         if until_ms > self._throttled_until_ms:
@@ -351,7 +402,10 @@ class Connection:
         timeout_ms: int | None = None,
         version: int | None = None,
     ) -> Response:
-        """Send and wait. Raises `RequestTimedOut`, `ConnectionLost`, `UnsupportedVersion`."""
+        """Send a request and return its response.
+
+        Raises `RequestTimedOut`, `ConnectionLost` or `UnsupportedVersion`.
+        """
         if self._error is None:
             used = self.version(type(request)) if version is None else version
             if must_split(request, used):
@@ -401,13 +455,13 @@ class Connection:
         self._transport = transport
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 (the shape of ports.StreamProtocol)
-        """Memory for the next bytes."""
+        """Return the buffer into which the next bytes are read."""
         space = self._exchange.frames.space()
         self._in_place = space is not None
         return self._buffer if space is None else space
 
     def buffer_updated(self, nbytes: int) -> None:
-        """`nbytes` have arrived."""
+        """Process `nbytes` of received data, and call the callbacks of completed responses."""
         try:
             if self._in_place:
                 replies = self._exchange.filled(nbytes)
@@ -423,11 +477,12 @@ class Connection:
             self._broken(error)
             return
         self._responses += len(replies)
-        if self._exchange.broken is None:  # else what follows has no size
+        if self._exchange.broken is None:  # after a protocol error there is no valid frame size
             self._expect(max(self._exchange.frames.missing, 1))
         for call, message in replies:
             call.timer.cancel()
-            throttle_ms: int = getattr(message, "throttle_time_ms", 0)  # a few have no such field
+            # Some responses have no such field.
+            throttle_ms: int = getattr(message, "throttle_time_ms", 0)
             if throttle_ms > 0:
                 self._throttled(throttle_ms)
             call.callback(message, None)
@@ -435,7 +490,10 @@ class Connection:
             self._broken(self._exchange.broken)
 
     def _expect(self, nbytes: int) -> None:
-        """Each piece of a large response would take Python's lock from the application twice."""
+        """Ask the transport to deliver nothing until `nbytes` have arrived.
+
+        Otherwise every fragment of a large response would take the GIL from the application twice.
+        """
         if nbytes != self._expected and self._transport is not None:
             self._expected = nbytes
             self._transport.expect(nbytes)
@@ -456,11 +514,11 @@ class Connection:
         self._fail(kind(f"{self.host}:{self.port}: {error or 'connection closed'}"))
 
     def pause_writing(self) -> None:
-        """Too many bytes are queued: requests without an answer wait from now on."""
+        """The write buffer is full. Delay the callbacks of requests that expect no response."""
         self._write_paused = True
 
     def resume_writing(self) -> None:
-        """The queue is short again."""
+        """The write buffer has drained. Call the delayed callbacks, unless throttled."""
         self._write_paused = False
         if self._throttle is None:
             self._release_unsent(None)

@@ -1,4 +1,4 @@
-"""What the clients count for `metrics()`. Counts grow by the batch, never by the record.
+"""The counters behind the clients' `metrics()`. They are updated per batch, not per record.
 
 A client's counters outlive its connection, so that a closed client still has its totals.
 """
@@ -11,7 +11,10 @@ from typing import Protocol
 
 @dataclass(slots=True)
 class ProducerCounters:
-    """Each queued record ends up in `delivered` or in `failed`, before its result is set."""
+    """A producer's counts of records.
+
+    Each queued record is counted in `delivered` or in `failed` before its result is set.
+    """
 
     delivered: int = 0
     failed: int = 0
@@ -19,15 +22,19 @@ class ProducerCounters:
 
 
 class Cursor(Protocol):
-    """An iteration over one batch."""
+    """An iterator over the events of one batch, as far as the counters need it."""
 
     def passed(self) -> int:
-        """How many events it has returned."""
+        """The number of events that the iterator has returned so far."""
 
 
 @dataclass(slots=True)
 class ConsumerCounters:
-    """`iterated` and `cursors` change under the consumer's lock. The others have one writer each."""
+    """A consumer's counts of records, rebalances and commits.
+
+    `iterated` and `cursors` change only under the consumer's lock. Each other field has a single
+    writer.
+    """
 
     taken: int = 0
     """Records returned in lists and batches, or given to `process`."""
@@ -39,13 +46,19 @@ class ConsumerCounters:
 
     @property
     def consumed(self) -> int:
-        """All records given to the application. Hold the lock while the consumer runs."""
+        """The total of records given to the application.
+
+        While the consumer is running, hold its lock to read this.
+        """
         return self.taken + self.iterated + sum(each.passed() for each in list(self.cursors))
 
 
 @dataclass(slots=True)
 class ShareCounters:
-    """Only the engine's thread writes them."""
+    """A share consumer's counts of records. Only the engine's thread writes them.
+
+    `confirmed` and `failed` count the records whose acknowledgement succeeded or failed.
+    """
 
     acquired: int = 0
     confirmed: int = 0

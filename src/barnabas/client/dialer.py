@@ -1,4 +1,4 @@
-"""Opening connections, with pauses between attempts at an address that can't be reached."""
+"""Opens connections, with a backoff between attempts at an address that can't be reached."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ from barnabas.client.errors import AuthenticationFailed, CannotConnect, ClientEr
 from barnabas.ports import Ports
 from barnabas.wire.backoff import backoff_ms
 
-#: Logins that are refused for a shorter time may be a key rotation, or a node that is starting.
+#: How long logins must be refused before that is reported. A shorter failure may be caused by a key
+#: rotation, or by a node that is starting.
 LOGIN_GRACE_MS: Final = 5_000
 
 _log = logging.getLogger("barnabas.client")
 
 
 class Dialer:
-    """Remembers which addresses could not be reached, how often, and until when each has its rest."""
+    """Opens connections, and tracks each address's failures, backoff and refused logins."""
 
     def __init__(self, ports: Ports, config: ClientConfig) -> None:
         self._ports = ports
@@ -28,29 +29,30 @@ class Dialer:
         self._refused: dict[tuple[str, int], tuple[int, int]] = {}
         self._last: dict[tuple[str, int], Connection] = {}
         self._login_refused_ms: dict[tuple[str, int], int] = {}
-        """Since when each address refuses the login."""
+        """For each address that refuses logins, the time of the first refusal."""
         self._login_errors: dict[tuple[str, int], AuthenticationFailed] = {}
         self.on_login_error: Callable[[AuthenticationFailed], None] = lambda _: None
-        """Called at each refused login, once that has lasted for `LOGIN_GRACE_MS`."""
+        """Called at each refused login, once the refusals have lasted for `LOGIN_GRACE_MS`."""
 
     @property
     def login_error(self) -> AuthenticationFailed | None:
-        """Why a node has been refusing this client's logins; None when none does."""
-        return next(iter(tuple(self._login_errors.values())), None)  # other threads ask too
+        """The error if a node has refused logins for at least `LOGIN_GRACE_MS`, otherwise None."""
+        # Copy the values first, because other threads read this property too.
+        return next(iter(tuple(self._login_errors.values())), None)
 
     def rests_until(self, address: tuple[str, int]) -> int:
-        """Until when it rests, in monotonic ms, also when that is over; 0: it did not fail."""
+        """Return when the address's backoff ends or ended, in monotonic ms; 0 if it has not failed."""
         return self._refused.get(address, (0, 0))[1]
 
     def forget(self, known: Container[tuple[str, int]]) -> None:
-        """Remember nothing of addresses that are not `known` any more."""
+        """Drop the state of all addresses that are not in `known`."""
         for address in [each for each in self._refused if each not in known]:
             del self._refused[address]
             self._login_over(address)
         self._last = {address: each for address, each in self._last.items() if address in known}
 
     def failed(self, host: str, port: int) -> None:
-        """It could not be reached, or did not answer."""
+        """Record that an address could not be reached or did not respond, and start its backoff."""
         config, failures = self._config, self._refused.get((host, port), (0, 0))[0]
         pause = backoff_ms(
             failures,
@@ -62,7 +64,7 @@ class Dialer:
         self._refused[host, port] = (failures + 1, until)
 
     async def open(self, host: str, port: int) -> Connection:
-        """Connect when the address has had its rest. Raises `CannotConnect`."""
+        """Wait until the address's backoff has ended, then connect. Raises `CannotConnect`."""
         config, clock = self._config, self._ports.clock
         failures, until = self._refused.get((host, port), (0, 0))
         if (left := until - clock.monotonic_ms()) > 0:
@@ -101,8 +103,10 @@ class Dialer:
         self._login_errors.pop(address, None)
 
     async def _check_login(self, connection: Connection) -> None:
-        """If the last connection was closed without a response, check whether the listener requires
-        a login."""
+        """Check whether the listener requires a login that the client is not configured for.
+
+        The check runs only if the node closed the previous connection at its first request.
+        """
         last = self._last.get((connection.host, connection.port))
         if last is not None and last.closed_on_first_request:
             try:

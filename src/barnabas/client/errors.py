@@ -22,7 +22,7 @@ class ClientError(Exception):
 
 
 class CannotConnect(ClientError):
-    """No node answered at any of the addresses that were tried."""
+    """No node responded at any of the addresses that were tried."""
 
 
 class AuthenticationFailed(CannotConnect):
@@ -68,7 +68,7 @@ class BufferFull(ClientError):
 
 
 class RecordTooLarge(ClientError):
-    """A record alone exceeds the producer's request limit."""
+    """A single record exceeds the producer's `max.request.size`."""
 
 
 class NotAssigned(ValueError):
@@ -88,8 +88,9 @@ class CommitRefused(KafkaError):
 
 
 def only(entries: Sequence[T], what: str) -> T:
-    """Return the first of a response's `entries`. Raises `ClientError`, naming `what`, if it is
-    empty.
+    """Return the first of a response's `entries`.
+
+    Raises `ClientError` if there is none. `what` names the request in that error.
 
     Example:
         first = only(["orders"], "Metadata")
@@ -109,9 +110,10 @@ def error_code(code: int) -> ErrorCode:
 
 
 def broker_error(code: int, what: str, on_topic: str = "Describe") -> KafkaError:
-    """Build the `KafkaError` for a `code` about `what`.
+    """Build the `KafkaError` for an error `code`. `what` names the subject in its message.
 
-    An authorization error names the missing permission, which for a topic is `on_topic`.
+    An authorization error also names the missing permission. For a topic, that permission is
+    `on_topic`.
 
     Example:
         error = broker_error(29, "orders-0", on_topic="Write")

@@ -25,7 +25,7 @@ Token = TypeVar("Token")
 _ERROR: Final = Struct(">h")
 _MAX_CORRELATION_ID: Final = 0x7FFFFFFF
 MAX_RESPONSE_ELEMENTS: Final = 10_000_000
-"""Array elements in one response: the metadata of a huge cluster has millions."""
+"""The maximum number of array elements in one response. A huge cluster's metadata has millions."""
 
 
 class _Pending(NamedTuple):
@@ -51,7 +51,7 @@ class Exchange(Generic[Token]):
         self._next_id = 0
         self._node_versions: dict[int, tuple[int, int]] | None = None
         self.broken: ProtocolError | None = None
-        """How the node broke the rules behind its last good response."""
+        """The protocol error that `receive` found after some valid responses, if any."""
 
     @property
     def outstanding(self) -> int:
@@ -59,7 +59,7 @@ class Exchange(Generic[Token]):
         return len(self._pending)
 
     def negotiated(self, response: ApiVersionsResponse) -> None:
-        """Note the version ranges that the node lists."""
+        """Store the range of versions that the node supports for each API."""
         self._node_versions = {
             entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys
         }
@@ -90,11 +90,10 @@ class Exchange(Generic[Token]):
         response: type[Message] | None,
         token: Token | None,
     ) -> Sequence[Buffer]:
-        """Encode a request as buffers to send in order. Pass `response=None` if none is expected
-        (acks=0).
+        """Encode a request, and return the buffers to write, in order.
 
-        The buffers must not change until sent. Raises `UnsupportedVersion` if the request uses a
-        field that the version lacks.
+        Pass `response=None` if none is expected (acks=0). The buffers must not change until they
+        are sent. Raises `UnsupportedVersion` if the request uses a field that the version lacks.
         """
         correlation_id = self._next_id
         self._next_id = (correlation_id + 1) & _MAX_CORRELATION_ID
@@ -107,14 +106,17 @@ class Exchange(Generic[Token]):
         return buffers
 
     def filled(self, nbytes: int) -> list[tuple[Token, Message]]:
-        """`nbytes` were written to `frames.space`. Raises `ProtocolError` for a malformed
-        response."""
+        """Return the responses completed by `nbytes` that were read into `frames.space()`.
+
+        Raises `ProtocolError` for a malformed response.
+        """
         return list(map(self._reply, self.frames.filled(nbytes)))
 
     def receive(self, data: Buffer) -> list[tuple[Token, Message]]:
-        """The responses that `data` completes. Raises `ProtocolError` for a malformed one.
+        """Return the responses that `data` completes. Raises `ProtocolError` for a malformed one.
 
-        Valid responses before it are returned first; then `broken` holds the error.
+        If valid responses precede the malformed one, they are returned, and the error is stored in
+        `broken` instead of raised.
         """
         replies: list[tuple[Token, Message]] = []
         try:
@@ -122,7 +124,7 @@ class Exchange(Generic[Token]):
             for frame in frames:
                 replies.append(self._reply(frame))
             if frames:
-                self.frames.feed(b"")  # raises if a bad size is next
+                self.frames.feed(b"")  # raises if the next frame has an invalid size
         except ProtocolError as error:
             if not replies:
                 raise
@@ -144,7 +146,7 @@ class Exchange(Generic[Token]):
         return pending.token, message
 
     def abandon(self) -> list[Token]:
-        """The tokens of all outstanding requests, oldest first; none is outstanding afterwards."""
+        """Forget all outstanding requests, and return their tokens, oldest first."""
         tokens: list[Token] = [pending.token for pending in self._pending]
         self._pending.clear()
         return tokens
@@ -157,7 +159,10 @@ def _one_buffer(
 
 
 def _is_refusal(frame: memoryview, start: int) -> bool:
-    """A node that doesn't know the ApiVersions version answers error 35 in the format of v0."""
+    """Whether an ApiVersions response has the error UNSUPPORTED_VERSION.
+
+    A node that doesn't know the request's version sends that error in the format of version 0.
+    """
     if len(frame) < start + 2:
         return False
     code: int = _ERROR.unpack_from(frame, start)[0]
@@ -165,7 +170,7 @@ def _is_refusal(frame: memoryview, start: int) -> bool:
 
 
 def fallback_version(response: ApiVersionsResponse) -> int | None:
-    """The ApiVersions version to try after a refusal; None when the answer was no refusal."""
+    """Return the ApiVersions version to try next, or None if the node accepted this one."""
     if response.error_code != ErrorCode.UNSUPPORTED_VERSION:
         return None
     for entry in response.api_keys:

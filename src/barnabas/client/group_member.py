@@ -1,4 +1,4 @@
-"""Membership of a group with a protocol of the caller's own, as Streams and Connect have."""
+"""Group membership with a rebalance protocol that the caller defines, as Streams and Connect do."""
 
 from __future__ import annotations
 
@@ -29,31 +29,36 @@ from barnabas.wire.errors import KafkaError
 
 
 class GroupProtocol(Protocol):
-    """The caller's side of a rebalance.
+    """The callbacks through which the caller takes part in rebalances.
 
-    The async methods are called one at a time, in order, while heartbeats go on. Each has
-    `max_poll_interval_ms` before the group goes on without this member. An exception ends the
-    membership, except that `assign` is repeated in a new rebalance after a retriable one.
+    The async methods are called one at a time, in order, while heartbeats continue. Each may take
+    `max_poll_interval_ms` before the group proceeds without this member.
+
+    An exception ends the membership. The one exception to that is a retriable error from `assign`,
+    which is called again in a new rebalance.
     """
 
     async def prepare(self) -> Sequence[tuple[str, bytes]]:
-        """Before each JoinGroup: the protocol names to offer, each with its metadata."""
+        """Return the protocols to offer, as (name, metadata). Called before each JoinGroup."""
 
     async def assign(self, generation: Compute) -> Mapping[str, bytes]:
-        """On the leader: the assignment of each member id."""
+        """Return the assignment of each member, by member id. Called on the group's leader."""
 
     async def assigned(self, result: Synced) -> None:
-        """A rebalance is complete. The next `prepare` waits for this to return."""
+        """Called when a rebalance is complete. The next `prepare` waits for this to return."""
 
     async def lost(self) -> None:
-        """The member fell out of the group, which it joins again. Others may have its work."""
+        """Called when the member was evicted. It rejoins, but others may have taken over its work."""
 
     def ended(self, error: Exception) -> None:
-        """Membership has ended for good. Close the member."""
+        """Called when the membership has ended permanently. The caller must close the member."""
 
 
 class GroupMember(MemberShell[OpaqueMember]):
-    """Joins at once. To end it, call `leave` (optional), then `close`."""
+    """A member of a group with a caller-defined protocol. It starts to join when it is created.
+
+    To end the membership, call `leave` (optional) and then `close`.
+    """
 
     def __init__(
         self, cluster: Cluster, config: GroupConfig, protocol_type: str, protocol: GroupProtocol
@@ -66,11 +71,11 @@ class GroupMember(MemberShell[OpaqueMember]):
         self.feed(Tick())
 
     def rejoin(self, reason: str) -> None:
-        """Begin a rebalance; during one, begin another after it."""
+        """Trigger a rebalance. If one is in progress, another follows it."""
         self.feed(Rejoin(reason))
 
     async def close(self) -> None:
-        """End all that runs, and disconnect from the coordinator."""
+        """Stop the member's tasks, and disconnect from the coordinator."""
         self.core.step(Leave(stay=True), self._clock.monotonic_ms())
         await super().close()
         self.coordinator.forget()

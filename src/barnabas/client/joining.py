@@ -1,13 +1,13 @@
-"""Keeps a program from taking "no records" for an empty topic while its consumer is still joining.
+"""Extends a consumer's timeouts while it joins its group, so that a topic doesn't seem empty.
 
 A real cluster delays a new group's first rebalance by 3 s, and the test broker does not. A program
-must read the same records from both, so that delay never counts toward the timeout of a call:
+must read the same records from both, so that delay never counts towards the timeout of a call:
 
 - The default timeout begins when the consumer has joined, or has tried for `JOIN_WAIT_MS`.
-- A timeout that the caller gives is extended only while a coordinator that has been found keeps the
-  consumer waiting, and only for `FIRST_REBALANCE_MS` in all. A timeout of 0 never waits.
+- An explicit timeout is extended only after the coordinator has been found, and by at most
+  `FIRST_REBALANCE_MS` over all calls. A timeout of 0 never waits.
 
-A consumer that is closed after a call that ended before the join logs a warning.
+If a consumer is closed after its last call timed out before the join, it logs a warning.
 """
 
 from __future__ import annotations
@@ -25,12 +25,19 @@ _log = logging.getLogger("barnabas.client")
 DEFAULT_TIMEOUT_MS: Final = 1_000
 JOIN_WAIT_MS: Final = 10_000
 FIRST_REBALANCE_MS: Final = 4_000
-"""The default of `group.initial.rebalance.delay.ms`, and a second for the requests around it."""
+"""The most that explicit timeouts are extended for the first rebalance.
+
+This is the default of `group.initial.rebalance.delay.ms`, plus a second for the requests.
+"""
 _CHECK_MS: Final = 10
 
 
 class Joining:
-    """It goes on from `begin` until `has_joined()`, or until it has warned after `JOIN_WAIT_MS`."""
+    """Tracks the period in which a consumer waits for its first assignment.
+
+    The period starts with `begin`. It ends when `has_joined()` is true, or with a warning after
+    `JOIN_WAIT_MS`.
+    """
 
     def __init__(
         self,
@@ -49,11 +56,11 @@ class Joining:
         self._is_on = self._was_too_early = False
 
     def begin(self) -> None:
-        """The consumer has subscribed."""
+        """Start the period. Called when the consumer has subscribed."""
         self._is_on, self._deadline_ms = True, self._clock.monotonic_ms() + JOIN_WAIT_MS
 
     def end(self) -> None:
-        """Let no call wait any longer."""
+        """End the period, so that no call waits for the join any longer."""
         self._is_on = False
 
     def goes_on(self) -> bool:
@@ -71,7 +78,7 @@ class Joining:
         return self._is_on
 
     def timeout_blocking(self, timeout_ms: int | None, is_open: Callable[[], bool]) -> int:
-        """Wait for the join as far as this call should. Returns the timeout that it has left."""
+        """Block for the join, by the module's rules, and return the call's remaining timeout."""
         if timeout_ms is not None and not self._is_on:
             return timeout_ms
         began = self._clock.monotonic_ms()
@@ -80,7 +87,7 @@ class Joining:
         return self._left(timeout_ms, began)
 
     async def timeout(self, timeout_ms: int | None, is_open: Callable[[], bool]) -> int:
-        """`timeout_blocking`, on an event loop."""
+        """Like `timeout_blocking`, but waits on the event loop."""
         if timeout_ms is not None and not self._is_on:
             return timeout_ms
         began = self._clock.monotonic_ms()
@@ -109,11 +116,11 @@ class Joining:
         return max(began + timeout_ms - self._clock.monotonic_ms(), least)
 
     def returns(self, found: object) -> None:
-        """A call that has a timeout returns this."""
+        """Record what a read with a timeout returns, so that `closes` can warn if it was too early."""
         self._was_too_early = not found and self.goes_on()
 
     def closes(self) -> None:
-        """The consumer is being closed."""
+        """Warn if the last read returned nothing before the join. Called when the consumer closes."""
         if self._was_too_early:
             self._was_too_early = False
             _log.warning(

@@ -54,7 +54,7 @@ NO_EFFECT: Final = (
     "socket.receive.buffer.bytes",
     "socket.send.buffer.bytes",
 )
-"""Tuning of librdkafka's internals: accepted, and ignored."""
+"""Settings that tune librdkafka's internals. They are accepted and ignored."""
 LEVEL: Final = "compression.level"
 _RESETS: Final = {
     "smallest": "earliest",
@@ -72,7 +72,10 @@ def names_for(known: Container[str]) -> list[str]:
 
 
 def translated(given: dict[str, object]) -> dict[str, object]:
-    """`given` under Java's names. Raises `ValueError` if a setting has two values."""
+    """Translate settings to Java's names and values.
+
+    Raises `ValueError` if a setting is given under two names with different values.
+    """
     found: dict[str, object] = {}
     for name, value in given.items():
         if name in NO_EFFECT:

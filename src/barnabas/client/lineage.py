@@ -1,7 +1,13 @@
-"""Asks a cluster, Barnabas or Apache Kafka, what a stored position means now.
+"""Checks whether a stored position in a partition is still valid, on Barnabas or Apache Kafka.
 
-`wire.lineage` has the rule. The topic of departures is read only for a position that does not name
-the topic's current id, so ordinary use needs no right to it.
+An offset may refer to different records after two kinds of event. A restore from a backup gives the
+topic a new id. A rollback, in which a broker starts on an older copy of its disk, keeps the id.
+Either event is recorded as a *departure*, and the offset from which the log differs is its *point
+of departure*. The departures of restores form the cluster's *lineage*. `wire.lineage` defines these
+terms and has the rules; this module fetches the evidence.
+
+The lineage topic is read only for a position whose topic id is not the current one, so ordinary use
+needs no permission on that topic.
 """
 
 from __future__ import annotations
@@ -51,7 +57,10 @@ if TYPE_CHECKING:
 
 _BROKER_WAIT_S: Final = 5
 _CLOCK_READINGS: Final = 3
-"""A delay hides part of a skew, so the best of several readings counts."""
+"""How often a broker's clock is read at most.
+
+Network delay hides part of a clock skew, so the largest skew of several readings is used.
+"""
 _INFLATE_LIMIT: Final = 128 << 20
 
 
@@ -64,7 +73,9 @@ class _Fetched(NamedTuple):
 
 
 async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
-    """What `position` means in `topic` as it is now. Raises the admin client's errors.
+    """Check `position` against the current log of `topic`. Raises the admin client's errors.
+
+    The verdict says whether the position is valid, and where to resume.
 
     Example:
         verdict = await locate(admin, "orders", Position(stored_topic_id, 0, 42))
@@ -75,7 +86,8 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
     if not any(described.id):  # Kafka before 2.8 has no topic ids
         position = position._replace(history=current)
     if position.history != current:
-        position = position._replace(lookup=None, leader_epoch=None)  # a restore changes both
+        # A restore changes both the timestamp lookup and the leader epoch, so ignore them.
+        position = position._replace(lookup=None, leader_epoch=None)
         try:
             lineage = await read_lineage(admin)
         except KafkaError as error:
@@ -92,7 +104,8 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
         _, written = await _epoch_end(admin._calls().cluster, name, epoch) if epoch >= 0 else (0, 0)
         if position.valid_ms is None or position.offset > written:
             return Verdict(Kinship.FOREIGN, None, f"the partition ends at offset {end}")
-        position = position._replace(timestamp_ms=None)  # acks=1, and not committed yet
+        # The record was written with acks=1 and is not committed yet, so it can't be fetched.
+        position = position._replace(timestamp_ms=None)
     if 0 <= epoch < (position.leader_epoch or 0):
         return Verdict(Kinship.FOREIGN, None, f"the log was rolled back to leader epoch {epoch}")
     reason = await _rolled_back(admin, name, position) if position.offset > 0 else ""
@@ -100,7 +113,7 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
 
 
 async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) -> str:
-    """The evidence that a rollback has replaced records below the position; else empty."""
+    """Return evidence, as text, that a rollback replaced records below the position, or ""."""
     cluster, lacks_epoch = admin._calls().cluster, False
     if position.leader_epoch is not None:
         epoch, first = await _epoch_end(cluster, name, position.leader_epoch)
@@ -110,10 +123,11 @@ async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) 
     if position.timestamp_ms is not None:
         try:
             return await _replaced(admin, name, position.offset - 1, position.timestamp_ms)
-        except CorruptRecord:  # such as a message format from before Kafka 0.11
+        except CorruptRecord:  # for example, a message format from before Kafka 0.11
             pass
         except KafkaError as error:
-            if position.valid_ms is None or not is_denial(error):  # a writer may lack Read
+            # A client that only writes may lack the Read permission.
+            if position.valid_ms is None or not is_denial(error):
                 raise
     if await _lookup_differs(admin, name, position):
         return f"the log was rolled back, and has other timestamps below offset {position.offset}"
@@ -132,9 +146,10 @@ async def _rolled_back(admin: Admin, name: tuple[str, int], position: Position) 
 async def lost_to_rollbacks(
     cluster: Cluster, positions: Sequence[tuple[str, Position]]
 ) -> list[tuple[str, Position]]:
-    """Those of many topics' positions that are past the point of departure of a recorded rollback.
+    """Return the (topic, position) pairs that lie past a recorded rollback's point of departure.
 
-    It goes by `valid_ms` alone, and costs one request if there never was a rollback.
+    Of a position's optional fields, only `valid_ms` is used. If there has never been a rollback,
+    this costs one request.
     """
     if positions:
         await cluster.retrying(lambda: cluster.refresh(sorted({topic for topic, _ in positions})))
@@ -151,14 +166,17 @@ async def lost_to_rollbacks(
 
 
 async def _point_of_departure(cluster: Cluster, name: tuple[str, int], rollback: Departure) -> int:
-    """The first offset that was written after a rollback; -1 if that left the partition alone."""
+    """Return the first offset written after a rollback, or -1 if the partition is unaffected."""
     if rollback.leader_epoch >= 0:
         return (await _epoch_end(cluster, name, rollback.leader_epoch))[1]
     return (await list_offsets(cluster, {name: rollback.noticed_ms}))[name].offset
 
 
 async def _epoch_end(cluster: Cluster, name: tuple[str, int], epoch: int) -> tuple[int, int]:
-    """The log's last leader epoch up to `epoch`, and its end; both -1 if the leader does not say."""
+    """Return the log's latest leader epoch up to `epoch`, and the end offset of that epoch.
+
+    Both are -1 if the leader does not report them.
+    """
     topic, index = name
     wanted = epochs.OffsetForLeaderTopic(topic, [epochs.OffsetForLeaderPartition(index, -1, epoch)])
     request = epochs.OffsetForLeaderEpochRequest(-1, [wanted])
@@ -175,14 +193,19 @@ async def _epoch_end(cluster: Cluster, name: tuple[str, int], epoch: int) -> tup
 
     try:
         return await cluster.retrying(attempt)
-    except KafkaError as error:  # Kafka before 2.3 answers only brokers
+    except KafkaError as error:
+        # Kafka before 2.3 serves this request only to brokers.
         if error.code is not ErrorCode.UNSUPPORTED_VERSION and not is_denial(error):
             raise
         return -1, -1
 
 
 async def _lookup_differs(admin: Admin, name: tuple[str, int], position: Position) -> bool:
-    """Retention and compaction can only move the result of a lookup by time to a later offset."""
+    """Whether a lookup by timestamp contradicts the result stored in `position.lookup`.
+
+    Retention and compaction can only move the result to a later offset. A later offset is therefore
+    evidence only if neither can have removed the original record.
+    """
     if position.lookup is None or position.timestamp_ms is None:
         return False
     offset, _ = position.lookup
@@ -202,7 +225,10 @@ async def _lookup_differs(admin: Admin, name: tuple[str, int], position: Positio
 
 
 async def _replaced(admin: Admin, name: tuple[str, int], offset: int, timestamp: int) -> str:
-    """What shows that a rollback has taken the record with this offset and timestamp; else empty."""
+    """Return evidence, as text, that a rollback removed the record with this offset and timestamp.
+
+    Returns "" if there is none.
+    """
     records, _, markers = await _fetch(admin._calls().cluster, name, offset, 1)
     found = [each.timestamp for each in records if each.offset == offset]
     if offset in markers or found not in ([], [timestamp]):
@@ -216,19 +242,20 @@ async def _replaced(admin: Admin, name: tuple[str, int], offset: int, timestamp:
 
 
 def locate_blocking(admin: BlockingAdmin, topic: str, position: Position) -> Verdict:
-    """`locate` for `barnabas.sync.Admin`."""
+    """Call `locate` with a `barnabas.sync.Admin`."""
     return admin._call(lambda inner: locate(inner, topic, position))
 
 
 async def read_lineage(admin: Admin) -> Lineage:
-    """The cluster's departures; none if nothing was ever restored to it.
+    """Read the departures of the cluster's restores. There are none if it was never restored.
 
-    Raises `KafkaError` TOPIC_AUTHORIZATION_FAILED if the user may not read the topic. A restore
-    allows every user to, so that is also the answer of a secured cluster that was never restored.
+    Raises `KafkaError` TOPIC_AUTHORIZATION_FAILED if the user may not read the lineage topic. A
+    restore grants that permission to every user, so a secured cluster that was never restored also
+    returns this error.
     """
     departures = []
     for value in (await read_entries(admin)).values():
-        with suppress(msgspec.DecodeError, ValueError):  # a record of another kind
+        with suppress(msgspec.DecodeError, ValueError):  # the record is not a departure
             departures.append(msgspec.json.decode(value or b"", type=Departure))
     return Lineage(departures)
 
@@ -252,20 +279,23 @@ async def read_entries(admin: Admin) -> dict[bytes | None, bytes | None]:
 
 
 async def copy_ids(cluster: Cluster) -> set[str]:
-    """The ids of the brokers that run on copied directories. Raises `ClientError` if none answers."""
+    """Return the copy ids of the brokers that run on copied log directories.
+
+    Raises `ClientError` if no broker responds.
+    """
     return {each.decode(errors="replace") for each in await _ask_brokers(cluster, COPY_ID)}
 
 
 async def read_rollbacks(admin: Admin) -> list[Departure]:
-    """The rollbacks that the running brokers know of, with their times on this machine's clock.
+    """Return the rollbacks that the running brokers know of, with times on this machine's clock.
 
-    Raises `ClientError` if none answers.
+    Raises `ClientError` if no broker responds.
     """
     return await _rollbacks(admin._calls().cluster)
 
 
 def read_rollbacks_blocking(admin: BlockingAdmin) -> list[Departure]:
-    """`read_rollbacks` for `barnabas.sync.Admin`."""
+    """Call `read_rollbacks` with a `barnabas.sync.Admin`."""
     return admin._call(read_rollbacks)
 
 
@@ -279,14 +309,21 @@ async def _rollbacks(cluster: Cluster) -> list[Departure]:
 
 
 def connections_opened(admin: BlockingAdmin, producer: Producer[bytes, bytes]) -> int:
-    """How many connections both have opened. A rollback breaks all, so it raises this number."""
+    """Return the total number of connections that the two clients have opened.
+
+    A rollback breaks all connections, so this number increases after one.
+    """
     engine = producer._engine
     opened = 0 if engine is None else engine.cluster.connections_opened
     return opened + admin._admin._calls().cluster.connections_opened
 
 
 async def _ask_brokers(cluster: Cluster, tag: int) -> dict[bytes, int]:
-    """Each answer to a tag, and by how many ms this clock is ahead of that broker's."""
+    """Send ApiVersions with the tagged field `tag` to all brokers.
+
+    Returns each distinct payload of the responses, mapped to the number of ms by which the local
+    clock is ahead of that broker's.
+    """
     found: dict[bytes, int] = {}
     request = ApiVersionsRequest("barnabas", __version__)
     request.unknown_tags = encode_tag(tag)
@@ -309,7 +346,10 @@ async def _ask_brokers(cluster: Cluster, tag: int) -> dict[bytes, int]:
 
 
 def _skew_ms(response: ApiVersionsResponse, sent_ms: int, received_ms: int) -> int:
-    """The least skew that explains the broker's reading, so a slow response shows none."""
+    """Return the smallest clock skew that is consistent with the time in the broker's response.
+
+    A response that is merely slow therefore gives 0.
+    """
     reading = find_tag(response.unknown_tags, CLOCK) or b""
     if len(reading) != CLOCK_READING.size:
         return 0
@@ -318,7 +358,7 @@ def _skew_ms(response: ApiVersionsResponse, sent_ms: int, received_ms: int) -> i
 
 
 async def _fetch(cluster: Cluster, name: tuple[str, int], offset: int, max_bytes: int) -> _Fetched:
-    """The batches from `offset` on; none if that is below the log start."""
+    """Fetch the batches from `offset` on. The result is empty if the offset is out of range."""
     topic, index = name
 
     async def attempt() -> _Fetched:

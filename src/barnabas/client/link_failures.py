@@ -1,4 +1,4 @@
-"""The connections between this node and others that keep failing, for the node's status."""
+"""Tracks the connections between this node and others that keep failing, for the node's status."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from typing import Final, NamedTuple
 from barnabas.client.node_status import Condition, Trouble
 from barnabas.ports import Clock
 
-#: A failure that is not repeated for this long is over. Longer than a connection's setup may take.
+#: A failure is forgotten if it does not recur within this time, which is longer than the setup of a
+#: connection may take.
 FORGET_MS: Final = 15_000
-#: A connection that has failed for less long may be to a node that is just restarting.
+#: How long connecting must fail before it is reported. Until then the node may be restarting.
 PERSISTS_MS: Final = 2_000
-#: Unauthenticated peers choose the subjects of refused logins, so their number is bounded.
+#: The maximum number of subjects per kind of failure. Without a limit, unauthenticated peers could
+#: add any number of subjects through refused logins.
 MAX_SUBJECTS: Final = 64
 
 
@@ -22,14 +24,14 @@ class _Failing(NamedTuple):
 
 
 class LinkFailures:
-    """The latest failure for each kind and subject."""
+    """Keeps the latest failure for each kind of trouble and subject, such as a node."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._failing: dict[Trouble, dict[str, _Failing]] = {}
 
     def failed(self, kind: Trouble, subject: str, detail: str) -> None:
-        """An attempt has failed."""
+        """Record a failed attempt."""
         now_ms, failing = self._clock.monotonic_ms(), self._failing.setdefault(kind, {})
         before = failing.pop(subject, None)
         first_ms = before.first_ms if before and now_ms - before.last_ms < FORGET_MS else now_ms
@@ -38,12 +40,12 @@ class LinkFailures:
             del failing[next(iter(failing))]
 
     def worked(self, subject: str) -> None:
-        """An attempt has succeeded."""
+        """Clear all failures of `subject`, after an attempt has succeeded."""
         for failing in self._failing.values():
             failing.pop(subject, None)
 
     def conditions(self) -> list[Condition]:
-        """The failures that persist."""
+        """Return the recent failures. A failure to connect must also have lasted `PERSISTS_MS`."""
         now_ms = self._clock.monotonic_ms()
         return [
             Condition(kind, subject, each.detail)

@@ -1,4 +1,4 @@
-"""What the client knows of the cluster: nodes, topics, leaders. Folded from Metadata responses."""
+"""The client's cache of the cluster's nodes, topics and leaders, built from Metadata responses."""
 
 from __future__ import annotations
 
@@ -60,12 +60,12 @@ class MetadataCache:
     nodes: dict[int, NodeAddress] = field(default_factory=dict)
     topics: dict[str, TopicState] = field(default_factory=dict)
     names: dict[bytes, str] = field(default_factory=dict)
-    """The names of `topics` by their ids, which is all that newer responses carry (KIP-516)."""
+    """Topic names by topic id. Newer responses identify a topic only by its id (KIP-516)."""
     updated_ms: int = -1
     """Monotonic time of the last update; -1 before the first."""
 
     def update(self, response: MetadataResponse, now_ms: int) -> None:
-        """Take in a response. Topics that it doesn't mention stay as they were."""
+        """Merge a Metadata response into the cache. Topics that it doesn't mention are kept."""
         self.cluster_id = response.cluster_id
         self.controller = response.controller_id
         self.nodes = {
@@ -82,7 +82,7 @@ class MetadataCache:
 
     def _topic(self, topic: MetadataResponseTopic, name: str) -> TopicState:
         known = self.topics.get(name)
-        # A topic that was deleted and created again starts over with its epochs.
+        # The leader epochs restart if the topic was deleted and recreated.
         same = known is not None and known.id == topic.topic_id
         before = known.partitions if known is not None and same else {}
         partitions: dict[int, PartitionState] = {}
@@ -113,7 +113,7 @@ class MetadataCache:
         return ZERO if state is None else state.id
 
     def recreated(self, topic: str, known_id: bytes) -> bool:
-        """Whether the name now belongs to another topic than the one with `known_id`."""
+        """Whether the topic was recreated, so that its id is no longer `known_id`."""
         return known_id != ZERO and self.topic_id(topic) not in (ZERO, known_id)
 
     def moved(self, topic: str, partition: int, leader: int, leader_epoch: int) -> bool:

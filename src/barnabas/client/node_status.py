@@ -1,7 +1,8 @@
-"""What a broker reports about itself to `barnabas doctor`: its controller and its troubles.
+"""The status that a broker reports to `barnabas doctor`: its active controller and its problems.
 
-Kafka's protocol has no request for this. It travels as a tagged field of DescribeLogDirs, which needs
-the Describe permission on the cluster. Apache Kafka ignores the tag and so reports nothing.
+Kafka's protocol has no request for this. The status is sent as a tagged field of DescribeLogDirs,
+which needs the Describe permission on the cluster. Apache Kafka ignores the tag and so reports
+nothing.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from barnabas.wire.messages.describe_log_dirs_response import DescribeLogDirsRes
 from barnabas.wire.private_tags import CLOCK, CLOCK_READING, encode_tag, find_tag
 
 NODE_STATUS: Final = 16_300
-"""The tag: empty in the request, a `NodeStatus` as JSON in the response."""
+"""The tag of the field. It is empty in the request, and a JSON `NodeStatus` in the response."""
 
 
 class Trouble(StrEnum):
-    """The kinds of conditions, causes before their effects."""
+    """The kinds of problem that a broker reports. Causes are listed before their effects."""
 
     LOGIN_FAILS = "login fails"
     LOGIN_REFUSED = "login refused"
@@ -53,9 +54,10 @@ class Trouble(StrEnum):
 
 
 class Condition(msgspec.Struct, frozen=True):
-    """One trouble. `kind` is a `Trouble`, or one of a later release.
+    """One problem that a broker reports.
 
-    `subject` is what it concerns: a partition, a directory, an address or a node id.
+    `kind` is a `Trouble`, or an unknown string from a later release. `subject` is the partition,
+    directory, address or node id concerned.
     """
 
     kind: str
@@ -64,7 +66,7 @@ class Condition(msgspec.Struct, frozen=True):
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
-    """`controller` is the active controller, or -1 if this broker reaches none."""
+    """One broker's status. `controller` is the active controller, or -1 if it reaches none."""
 
     node: int
     controller: int
@@ -79,7 +81,10 @@ def status_response(status: NodeStatus) -> DescribeLogDirsResponse:
 
 
 async def node_status(connection: Connection) -> NodeStatus | None:
-    """None from Apache Kafka, and without the permission. Raises `ClientError`, `KafkaError`."""
+    """Request a broker's status. Raises `ClientError` or `KafkaError`.
+
+    Returns None if the broker is Apache Kafka, or if the user lacks the permission.
+    """
     request = DescribeLogDirsRequest([])
     request.unknown_tags = encode_tag(NODE_STATUS)
     response = await connection.request(request, DescribeLogDirsResponse)
@@ -91,14 +96,14 @@ async def node_status(connection: Connection) -> NodeStatus | None:
 
 
 def clock_request() -> ApiVersionsRequest:
-    """Asks a broker for its time, which needs no permission."""
+    """Build the request for a broker's time. It needs no permission."""
     request = ApiVersionsRequest("barnabas", __version__)
     request.unknown_tags = encode_tag(CLOCK)
     return request
 
 
 def clock_reading(response: ApiVersionsResponse) -> tuple[int, int] | None:
-    """The broker's wall and steady time in milliseconds; None from Apache Kafka."""
+    """Return the broker's wall-clock and steady time in ms, or None if it is Apache Kafka."""
     payload = find_tag(response.unknown_tags, CLOCK)
     if payload is None or len(payload) < CLOCK_READING.size:
         return None

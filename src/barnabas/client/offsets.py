@@ -1,4 +1,4 @@
-"""The values of an offset commit, shared by the consumer and by transactions."""
+"""The types and argument checks of offset commits, shared by the consumer and by transactions."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ class OffsetAndMetadata(NamedTuple):
 
 
 class GroupMetadata(NamedTuple):
-    """A consumer's identity in its group. The coordinator refuses a transactional offset commit that
-    carries an outdated one (KIP-447). `generation_id` is the member epoch under KIP-848."""
+    """A consumer's identity in its group.
+
+    The coordinator refuses a transactional offset commit that carries an outdated identity
+    (KIP-447). `generation_id` is the member epoch under KIP-848.
+    """
 
     group_id: str
     generation_id: int = -1
@@ -48,7 +51,10 @@ def checked_partitions(names: Iterable[object]) -> list[TopicPartition]:
 
 
 def checked_offsets(offsets: Offsets) -> dict[TopicPartition, OffsetAndMetadata]:
-    """A caller's offsets in one form. Raises `TypeError`, `ValueError`."""
+    """Validate a caller's offsets, and convert each to an `OffsetAndMetadata`.
+
+    Raises `TypeError` or `ValueError`.
+    """
     if not isinstance(offsets, Mapping):
         raise TypeError(f"offsets are a dict of (topic, partition): offset, not {offsets!r}")
     found = {}
@@ -66,7 +72,10 @@ def checked_offsets(offsets: Offsets) -> dict[TopicPartition, OffsetAndMetadata]
 def group_of(
     group: str | GroupMetadata, generation_id: int, member_id: str, group_instance_id: str | None
 ) -> GroupMetadata:
-    """The two ways to name a group member in a transaction, as one. Raises `TypeError`."""
+    """Return the `GroupMetadata` that a caller gave either as an object or as separate arguments.
+
+    Raises `TypeError`.
+    """
     if isinstance(group, str):
         return GroupMetadata(group, generation_id, member_id, group_instance_id)
     if not isinstance(group, GroupMetadata):

@@ -1,8 +1,8 @@
-"""Batched requests for brokers that only have the single form.
+"""Splits batched requests for old brokers, which accept only one item per request.
 
-FindCoordinator takes many keys from version 4 on (KIP-699), and OffsetFetch many groups from version 8 on
-(KIP-709); both came with Kafka 3.0. The client always builds the batched form. For an older broker it is
-sent as one request per item here, and the responses are put together.
+FindCoordinator takes many keys from version 4 on (KIP-699), and OffsetFetch many groups from
+version 8 on (KIP-709). Both came with Kafka 3.0. The client always builds the batched form. For an
+older broker this module sends one request per item, and merges the responses.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def must_split(request: Message, version: int) -> bool:
 
 
 async def send_split(request: Message, send: Send) -> Message:
-    """The batched response to a request for which `must_split` holds."""
+    """Send a request for which `must_split` is true item by item, and merge the responses."""
     if isinstance(request, FindCoordinatorRequest):
         return await _find_coordinators(request, send)
     assert isinstance(request, OffsetFetchRequest)

@@ -1,8 +1,10 @@
-"""The consumers that run in this process, so that none holds its group's records unnoticed.
+"""Tracks the consumers in this process, so that a forgotten one doesn't keep its partitions.
 
-A consumer's thread keeps it in its group, whatever the application does. So one that the application
-no longer refers to is closed, and so are all at the program's end. If a notebook's cell is run again
-while its first consumer is still referred to, the new one warns.
+A consumer's background thread keeps it in its group, whatever the application does. A consumer is
+therefore closed when it is garbage-collected, and all are closed at exit.
+
+If a notebook cell is run again while something still refers to its previous consumer, the new
+consumer logs a warning.
 """
 
 from __future__ import annotations
@@ -22,37 +24,44 @@ _log = logging.getLogger("barnabas.client")
 P = ParamSpec("P")
 T = TypeVar("T")
 EXIT_WAIT_MS: Final = 5_000
-"""How long the program's end waits for all consumers together. Their brokers may be gone."""
+"""The total time to wait at exit for all consumers to close. Their brokers may be down."""
 
 
 class Runtime(Protocol):
-    """A consumer's engine and its thread. It must not refer to the consumer."""
+    """A consumer's engine and background thread.
+
+    It must not refer to the consumer, or the consumer would never be garbage-collected.
+    """
 
     thread: LoopThread
     inherited: bool
 
     @property
     def subscription(self) -> tuple[str | None, frozenset[str]]:
-        """Its group and its topics."""
+        """The consumer's group id and subscribed topics."""
 
     @property
     def has_read(self) -> bool:
-        """Whether it has had records."""
+        """Whether the consumer has received any records."""
 
     def dismiss(self) -> None:
-        """Close in the background and end the thread, without waiting. For any thread."""
+        """Close in the background and end the thread, without waiting. Any thread may call this."""
 
 
 _open: dict[Runtime, object] = {}
-"""With the thread that has started each. A forked process keeps its copies for good: even to free one
-would touch what the parent uses."""
+"""The runtimes of the open consumers, each with the thread that started it.
+
+A forked process never removes the entries that it inherited, because even freeing a runtime would
+touch resources that the parent uses.
+"""
 
 
 class OpenConsumer:
-    """Registers the `runtime` of `consumer`, until `closed` is called or the consumer is dropped."""
+    """Registers a consumer's `runtime` until `closed` is called or the consumer is collected."""
 
     def __init__(self, consumer: object, runtime: Runtime) -> None:
-        # Programs start several members on purpose, but together or in different threads.
+        # Find the consumers that may be leftovers. A script that runs several members on purpose
+        # starts them together or in different threads, so those don't count.
         is_interactive, thread = hasattr(sys, "ps1"), current_thread()
         self._earlier = [
             each
@@ -65,19 +74,23 @@ class OpenConsumer:
         self._finalizer.atexit = False
 
     def closed(self) -> None:
-        """The application closes it itself."""
+        """Unregister the consumer, because the application is closing it."""
         self._finalizer.detach()
         _open.pop(self._runtime, None)
 
     def reads(self) -> None:
-        """The application asks for records. By now a cell has replaced its variable's old consumer."""
+        """At the first read, warn if an earlier consumer of the same group and topics still runs.
+
+        The check waits for the first read because by then a rerun cell has reassigned its variable,
+        which releases the old consumer.
+        """
         if not self._earlier:
             return
         group, topics = self._runtime.subscription
         earlier, self._earlier = self._earlier, []
         same = [e for e in earlier if e.subscription[0] == group and e.subscription[1] & topics]
         if any(each in _open for each in same):
-            gc.collect()  # only a cycle may still refer to it
+            gc.collect()  # a reference cycle may be all that keeps the old consumer alive
         if any(each in _open and each.thread.alive for each in same):
             _log.warning(
                 "An earlier consumer of group %r still runs in this process, and keeps a part of the "
@@ -88,7 +101,10 @@ class OpenConsumer:
 
 
 def weakly(method: Callable[P, T], otherwise: Callable[[], T]) -> Callable[P, T]:
-    """A consumer's method for its runtime to call. Once the consumer is gone, it calls `otherwise`."""
+    """Wrap a consumer's method so that its runtime can call it without keeping the consumer alive.
+
+    Once the consumer has been garbage-collected, the wrapper calls `otherwise` instead.
+    """
     reference: Any = weakref.WeakMethod(method)
 
     def call(*arguments: P.args, **options: P.kwargs) -> T:
@@ -108,8 +124,14 @@ _closing: weakref.WeakSet[LoopThread] = weakref.WeakSet()
 
 
 def _close_all() -> None:
-    """It comes last: exit handlers may still use a consumer, and producers deliver in theirs."""
-    if not fails_at_exit():  # or a commit would skip the input of the records that were lost
+    """Close all consumers at exit.
+
+    This runs after the other exit handlers, which may still use a consumer, and in which the
+    producers deliver their records.
+    """
+    # If a producer lost records at exit, don't close the consumers. They would commit offsets past
+    # the input of those records.
+    if not fails_at_exit():
         for runtime in list(_open):
             _dismiss(runtime)
     deadline_ms = monotonic_ms() + EXIT_WAIT_MS

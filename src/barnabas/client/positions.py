@@ -1,4 +1,4 @@
-"""Positions in a partition as people write them: an offset, the last N, a span ago, a time."""
+"""Parses partition positions as users write them: an offset, the last N, a span ago, or a time."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _HELP = (
 
 
 class Anchor(Enum):
-    """What a number in `Start` counts from."""
+    """The kind of a `Start`, which determines what its number means."""
 
     BEGINNING = "beginning"
     END = "end"
@@ -29,37 +29,41 @@ class Anchor(Enum):
 
 
 class Start(NamedTuple):
-    """Where to begin: `number` is an offset, a count of records, a time or a span in ms."""
+    """A position at which to start reading.
+
+    Depending on `anchor`, `number` is an offset, a count of records, or a time or a span in ms.
+    """
 
     anchor: Anchor
     number: int = 0
 
     def time_ms(self, now_ms: int) -> int | None:
-        """The timestamp of a position in time; None for other positions."""
+        """Return the timestamp for a `TIME` or `AGO` position, and None for any other."""
         if self.anchor is Anchor.AGO:
             return max(0, now_ms - self.number)
         return self.number if self.anchor is Anchor.TIME else None
 
 
 class TimeRange(NamedTuple):
-    """The timestamps from `low` up to, but without, `high`. None is no bound.
+    """The timestamps from `low` (inclusive) to `high` (exclusive). None means unbounded.
 
-    Producers set timestamps, so they are in no order: a record inside the range can follow any
-    number of records beyond it. No offset marks the end of a range; each record is tested.
+    Producers set timestamps, so they are in no order, and a record inside the range can follow any
+    number of records beyond it. No offset therefore marks the end of a range, and each record must
+    be tested.
     """
 
     low: int | None = None
     high: int | None = None
 
     def holds(self, timestamp: int) -> bool:
-        """Whether the timestamp is inside."""
+        """Whether the timestamp is in the range."""
         return (self.low is None or self.low <= timestamp) and (
             self.high is None or timestamp < self.high
         )
 
 
 def time_zone(name: str) -> tzinfo:
-    """The zone of a name such as Asia/Tokyo. Raises `ValueError`."""
+    """Return the time zone for a name such as Asia/Tokyo. Raises `ValueError`."""
     try:
         return UTC if name.upper() == "UTC" else ZoneInfo(name)
     except (KeyError, ValueError, OSError):
@@ -99,10 +103,11 @@ def _time_ms(word: str, zone: str | None) -> int:
     moment = moment.replace(year=9998, day=1) if moment.year == 9999 else moment
     if moment.tzinfo is None:
         moment = moment.astimezone() if zone is None else moment.replace(tzinfo=time_zone(zone))
-    # Rounded up, as both bounds need. Negative timestamps have other meanings in the protocol.
+    # Round up, which is correct for both an inclusive lower and an exclusive upper bound. Stop at
+    # 0, because negative timestamps have special meanings in the protocol.
     return max(0, -((_EPOCH - moment) // timedelta(milliseconds=1)))
 
 
 def clamp(wanted: int, start: int, end: int) -> int:
-    """The nearest offset that can be read."""
+    """Return the offset from `start` to `end` that is nearest to `wanted`."""
     return max(start, min(wanted, end))

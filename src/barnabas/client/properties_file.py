@@ -13,7 +13,10 @@ MAX_BYTES: Final = 1 << 20
 
 
 def read_text(path: str | os.PathLike[str], max_bytes: int, fallback: str | None) -> str:
-    """A text file in UTF-8, UTF-16 or else `fallback`. Raises `OSError` and `TextError`."""
+    """Read a text file as UTF-8 or UTF-16, or failing that in the encoding `fallback`.
+
+    Raises `OSError` or `TextError`.
+    """
     data = read_start(path, max_bytes + 1)
     if len(data) > max_bytes:
         raise TextError(f"it is larger than {max_bytes >> 20} MiB; is it the right file?")
@@ -45,9 +48,9 @@ def load_properties(path: str | os.PathLike[str]) -> dict[str, str]:
 
 
 def load_logins(path: str | os.PathLike[str]) -> dict[str, str]:
-    """The passwords in a file with lines `user: password`, for an HTTP port.
+    """Read the logins for an HTTP server from a file with lines `user: password`.
 
-    Raises `ValueError`, also if the file cannot be read.
+    Returns the passwords by user. Raises `ValueError` if the file is invalid or cannot be read.
     """
     try:
         logins = load_properties(path)

@@ -1,8 +1,9 @@
 """Reports a broker that cannot be reached, within seconds and with the likely cause.
 
-Clients retry for minutes before a call fails. The usual cause in containers is a broker that answers
-at its bootstrap address, but advertises another one. That is suspected when this client has never
-reached the advertised address, while it is connected to the cluster at another.
+Without this a user would see nothing for minutes, because clients retry that long before a call
+fails. The usual cause in containers is a broker that responds at its bootstrap address but
+advertises a different one. The client suspects this if it has never reached the advertised address,
+although it is connected to the cluster at another address.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from barnabas.ports import Ports
 
 _log = logging.getLogger("barnabas.client")
 REFUSED_MS: Final = 2_000
-"""Connections that fail for less long may be to a broker that is restarting."""
+"""How long connecting must fail before it is reported. Until then the broker may be restarting."""
 SILENT_MS: Final = 5_000
 REPEAT_MS: Final = 60_000
 ADVERTISED: Final = "advertises this address"
-"""These words are in an error that is blamed on `advertised.listeners`."""
+"""The phrase by which callers recognise an error that is blamed on `advertised.listeners`."""
 
 
 class Reachability:
@@ -38,12 +39,15 @@ class Reachability:
         self._metadata = metadata
         self._answering = answering
         self._reached: dict[int, tuple[str, int]] = {}
-        """By broker: the address at which it last answered."""
+        """For each broker, the address at which it was last reached."""
         self._report_at_ms: dict[int, int] = {}
-        """By broker, while it cannot be reached."""
+        """For each broker that is not reached yet, the earliest time for the next warning."""
 
     async def watch(self, host: str, port: int, opening: Awaitable[Connection]) -> Connection:
-        """Await `opening`. Its `CannotConnect` gets the likely cause."""
+        """Await a connection attempt, and warn if the broker stays unreachable.
+
+        The likely cause is appended to the message of a `CannotConnect`.
+        """
         nodes = self._metadata.nodes.items()
         node = next((n for n, each in nodes if (each.host, each.port) == (host, port)), None)
         if node is None:

@@ -1,7 +1,8 @@
-"""Decodes keys and values for people to read: in `consume`, SQL and the console.
+"""Decodes keys and values for display in `consume`, SQL and the console.
 
-A record does not say how it was serialized, so `auto` guesses, and only where text is ruled out.
-Every result names its format, so that a tool can show the guess and the user can correct it.
+A record does not say how it was serialized, so the format `auto` guesses. It prefers text, and
+guesses a binary format only if the data is not text. Every result names its format, so that a tool
+can show the guess and the user can correct it.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from barnabas.serialization.registry.any_format import AnyFormat, Description
 
 CONTROL_BYTES: Final = re.compile(rb"[\x00-\x08\x0b\x0e-\x1a\x1c-\x1f\x7f]")
-"""What text does not contain. Tabs, line ends, form feeds and the escapes of colours are text."""
+"""Matches the bytes that rule out text. Tabs, line ends, form feeds and ESC are allowed."""
 _MAP_OR_ARRAY: Final = frozenset({*range(0x80, 0xA0), *range(0xDC, 0xE0)})
 _WINDOW_TIMES: Final = range(946_684_800_000, 4_102_444_800_000)  # the years 2000 to 2099
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -34,7 +35,7 @@ _JSON: Final = msgspec.json.Encoder(decimal_format="number")
 
 
 class Decoded(NamedTuple):
-    """A key or value, and the format that it was read in. JSON's `value` is a `msgspec.Raw`."""
+    """A decoded key or value, and the format used. For JSON, `value` is a `msgspec.Raw`."""
 
     format: str
     value: Any
@@ -44,16 +45,17 @@ class Decoded(NamedTuple):
         return to_json(self.value)
 
     def text(self) -> str:
-        """Text as it is, and everything else as JSON."""
+        """Return a string value unchanged, and any other value as JSON."""
         if isinstance(self.value, msgspec.Raw):
             return bytes(self.value).decode()
         return self.value if isinstance(self.value, str) else self.json().decode()
 
 
 def to_json(value: object) -> bytes:
-    """JSON on one line that keeps every digit. Bytes are base64, and times ISO 8601.
+    """Encode a value as JSON on one line, without losing digits.
 
-    JSON has no NaN and no infinities; they are strings, as Connect writes them.
+    Bytes become base64, and times ISO 8601. JSON has no NaN and no infinities, so these become
+    strings, as in Connect.
     """
     with suppress(TypeError):
         found = _JSON.encode(value)
@@ -87,12 +89,15 @@ def _json(data: bytes, _: Context) -> msgspec.Raw:
 
 def _msgpack(data: bytes, _: Context) -> object:
     value = msgspec.msgpack.decode(data)
-    _encodable(value)  # raises RecursionError here, not when the value is shown
+    _encodable(value)  # raise any RecursionError here instead of when the value is shown
     return value
 
 
 def _float(data: bytes, context: Context) -> float:
-    """With the fewest digits that give the same bytes: 0.1, not 0.10000000149011612."""
+    """Decode a 32-bit float with the fewest digits that give the same bytes.
+
+    The result is 0.1, for example, instead of 0.10000000149011612.
+    """
     exact = primitives.Float().deserialize(data, context)
     for digits in range(1, 10):
         short = float(f"{exact:.{digits}g}")
@@ -103,7 +108,10 @@ def _float(data: bytes, context: Context) -> float:
 
 
 def _windowed(data: bytes, _: Context) -> str:
-    """Streams' key of a time window (text, start) or of a session (text, end, start)."""
+    """Decode a windowed key of Streams.
+
+    The key is text, followed by a time window's start, or by a session's end and start.
+    """
     for count in (2, 1):
         key = data[: -8 * count]
         if len(data) > 8 * count and not CONTROL_BYTES.search(key):
@@ -139,8 +147,11 @@ class RecordDecoder:
     def __init__(
         self, schema_registry: str | None = None, settings: Mapping[str, object] | None = None
     ) -> None:
-        """`schema_registry` is a URL, which may contain `user:password@`. Its default, its login and
-        its TLS are in a client's `settings`. Raises `ValueError`."""
+        """Create a decoder, with a schema registry if one is configured. Raises `ValueError`.
+
+        `schema_registry` is a URL, which may contain `user:password@`. The client `settings` supply
+        the default URL, and the registry's login and TLS settings.
+        """
         self._registry: AnyFormat | None = None
         if schema_registry is not None or URL in (settings or ()):
             from barnabas.serialization.registry import any_format
@@ -150,7 +161,7 @@ class RecordDecoder:
             self._registry = None if registry is None else any_format.AnyFormat(registry)
 
     def check(self, form: str) -> None:
-        """Raises `ValueError` for a format that is unknown, or that lacks its registry."""
+        """Raise `ValueError` if the format is unknown, or needs a registry and none is configured."""
         if form not in FORMATS:
             raise ValueError(f"{form!r} is not a format: use {', '.join(FORMATS)}")
         if form == "registry" and self._registry is None:
@@ -159,10 +170,12 @@ class RecordDecoder:
             )
 
     def decode(self, data: bytes, context: Context, form: str = "auto") -> Decoded:
-        """`data` in the format `form`. `auto` ends at hex, and fails only if the registry does.
+        """Decode `data` in the format `form`.
 
-        Raises `ValueError` if the data is not in that format, `RegistryError`, and `ImportError`
-        if the extra for a registry's format is missing.
+        `auto` falls back to hex, so it fails only if the registry does.
+
+        Raises `ValueError` if the data is not in the format, `RegistryError`, and `ImportError` if
+        the extra for a registry's format is not installed.
         """
         if form == "auto":
             return self._guess(data, context)
@@ -191,7 +204,10 @@ class RecordDecoder:
 
 
 def names_a_schema(data: bytes, context: Context) -> bool:
-    """Whether it starts like a registry's record. No schema has the id 0, but small Longs would."""
+    """Whether `data` starts with a schema registry's framing and a schema id other than 0.
+
+    No schema has the id 0, and a small Long would otherwise look like a record with that id.
+    """
     try:
         return unframed(data, context)[0] != 0
     except ValueError:
@@ -199,9 +215,10 @@ def names_a_schema(data: bytes, context: Context) -> bool:
 
 
 def _candidates(data: bytes, context: Context) -> list[str]:
-    """The formats to try, most likely first.
+    """Return the formats to try, most likely first.
 
-    Any 4 or 8 bytes are a number, so only numbers of an everyday size count: hashes stay hex.
+    Any 4 or 8 bytes can be read as a number, so a numeric format is tried only if the number has a
+    plausible magnitude. Hashes are then still shown as hex.
     """
     forms = [] if CONTROL_BYTES.search(data) else ["json", "text"]
     if data and data[0] in _MAP_OR_ARRAY:

@@ -7,17 +7,20 @@ from collections import Counter
 
 _log = logging.getLogger("barnabas.client")
 _MOST = 1_000
-"""The most requests whose failures are counted."""
+"""The maximum number of distinct requests to count. All counts are reset when it is reached."""
 
 
 class RetryLog:
-    """Counts consecutive failures, and warns at the 2nd, 20th, 200th and so on. One failure is normal."""
+    """Counts consecutive failures of each request, and warns at the 2nd, 20th, 200th and so on.
+
+    A single failure is normal, and is not logged.
+    """
 
     def __init__(self) -> None:
         self._failures: Counter[str] = Counter()
 
     def failed(self, what: str, why: object) -> None:
-        """`what` has failed, and will be tried again."""
+        """Count a failure of the request described by `what`, which the caller will retry."""
         if len(self._failures) >= _MOST:
             self._failures.clear()
         self._failures[what] = count = self._failures[what] + 1

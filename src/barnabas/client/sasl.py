@@ -34,9 +34,9 @@ class Login:
         self._lifetime_ms = 0
 
     async def run(self) -> int:
-        """Log in; returns how long the session lasts (ms; 0: for ever).
+        """Log in, and return the session's lifetime in ms, or 0 if it does not expire.
 
-        Raises `LoginFailed`, and what `ask` raises.
+        Raises `LoginFailed`, and any error from sending the requests.
         """
         settings = self._settings
         mechanism = settings.mechanism
@@ -90,7 +90,7 @@ class Login:
         message = "n,,\x01" + "".join(f"{key}={value}\x01" for key, value in pairs) + "\x01"
         try:
             if await self._exchange(message.encode()):
-                await self._exchange(b"\x01")  # the broker now says why
+                await self._exchange(b"\x01")  # acknowledge the refusal, to get the broker's error
                 raise LoginFailed("the broker refused the token")
         except LoginFailed:
             forget_token(settings)

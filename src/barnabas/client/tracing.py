@@ -1,8 +1,10 @@
-"""What the spans of the producer and of handlers share, after OpenTelemetry's conventions for
-messaging (https://opentelemetry.io/docs/specs/semconv/messaging/).
+"""The tracing code that the producer and the record handlers share.
 
-Nothing is imported, and the client's methods are as they were, unless the program has set up
-OpenTelemetry before it made the client.
+Spans follow OpenTelemetry's conventions for messaging
+(https://opentelemetry.io/docs/specs/semconv/messaging/).
+
+Tracing is on only if the program sets up OpenTelemetry before it creates the client. Otherwise
+OpenTelemetry is not imported, and the client's methods are not wrapped.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _API: Final = "opentelemetry.trace"
 
 def tracer() -> Tracer | None:
     """The tracer, or None if tracing is off."""
-    if _API not in sys.modules:  # then nothing can have been set up
+    if _API not in sys.modules:  # tracing can't be set up without importing this module
         return None
     from opentelemetry import trace
 
@@ -31,7 +33,7 @@ def tracer() -> Tracer | None:
 
 
 def attributes(operation: str, topic: str, more: dict[str, Any]) -> dict[str, Any]:
-    """Those of every span, and of `more` those that are known."""
+    """Return the attributes that every span has, plus those in `more` that are not None."""
     known = {
         "messaging.system": "kafka",
         "messaging.operation.name": operation,
@@ -43,12 +45,15 @@ def attributes(operation: str, topic: str, more: dict[str, Any]) -> dict[str, An
 
 
 def error_type(error: BaseException) -> str:
-    """The attribute `error.type`: Kafka's name of the error where it has one."""
+    """Return the `error.type` attribute: the name of Kafka's error code, or the exception's class."""
     return error.code.name if isinstance(error, KafkaError) else type(error).__qualname__
 
 
 def carried(span: Span) -> Headers:
-    """Headers that carry the span's context (`traceparent`), in the program's own format."""
+    """Return the headers, such as `traceparent`, that carry the span's context.
+
+    Their format is that of the program's configured propagator.
+    """
     from opentelemetry import propagate, trace
 
     carrier: dict[str, str] = {}

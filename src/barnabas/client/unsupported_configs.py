@@ -1,8 +1,8 @@
 """Settings of Kafka's Java clients that have no effect here, or are not supported.
 
-Together with the supported ones these are all client settings of Apache Kafka 4.4.0, so an existing
-configuration can be reused. A setting is ignored only if that weakens nothing; any other is refused,
-with advice.
+These and the supported settings together cover all client settings of Apache Kafka 4.4.0, so an
+existing configuration can be reused. A setting is ignored only if ignoring it weakens no guarantee.
+Any other is refused, with advice.
 """
 
 from __future__ import annotations
@@ -42,19 +42,22 @@ SECURITY: Final = (
     )
     | {"security.providers"}
 )
-"""Tuning of Java's security classes, and settings that only a broker reads."""
+"""Ignored security settings: those that tune Java's classes, and those that only brokers read."""
 _JAVA: Final = "a Java class can't run here"
 
 
 class AcceptedValues(NamedTuple):
-    """The values, besides an empty one, with which a setting can be ignored; and the error for others."""
+    """The values with which an unsupported setting can be ignored, and the error text for others.
+
+    An empty value is always accepted.
+    """
 
     values: tuple[str, ...]
     explanation: str
 
 
 UnsupportedConfigs: TypeAlias = Mapping[str, AcceptedValues | None]
-"""Names, and None for those that ask for nothing here, whatever they say."""
+"""Maps each unsupported setting to its accepted values, or to None if any value is ignored."""
 ADMIN: Final[UnsupportedConfigs] = {
     **dict.fromkeys(SECURITY),
     **dict.fromkeys(
@@ -74,19 +77,21 @@ ADMIN: Final[UnsupportedConfigs] = {
     "config.providers": AcceptedValues(
         (), "is not built: read secrets in Python, and give their values"
     ),
-    "connections.max.idle.ms": None,  # the node closes what is idle; it is opened again when needed
-    "enable.metrics.push": None,  # nothing is measured that a node could ask for
+    # The broker closes idle connections, and the client reconnects when it needs to.
+    "connections.max.idle.ms": None,
+    "enable.metrics.push": None,  # the client has no telemetry for a broker to request
     "metadata.cluster.check.enable": AcceptedValues(
         ("false",), "connections do not name the cluster that they expect: leave it out"
     ),
-    "metadata.recovery.rebootstrap.trigger.ms": None,  # that is done as soon as no known node answers
+    # The client rebootstraps as soon as no known node responds.
+    "metadata.recovery.rebootstrap.trigger.ms": None,
     "metric.reporters": AcceptedValues(
         ("org.apache.kafka.common.metrics.jmxreporter",), f"{_JAVA}: leave it out"
     ),
     "metrics.num.samples": None,
     "metrics.recording.level": None,
     "metrics.sample.window.ms": None,
-    "receive.buffer.bytes": None,  # the kernel sizes both by what the connection needs
+    "receive.buffer.bytes": None,  # the kernel sizes both socket buffers automatically
     "send.buffer.bytes": None,
 }
 _RECORDS: Final[UnsupportedConfigs] = {
@@ -98,8 +103,9 @@ _RECORDS: Final[UnsupportedConfigs] = {
 PRODUCER: Final[UnsupportedConfigs] = {
     **_RECORDS,
     "buffer.memory.allocation.strategy": None,  # a batch takes only the memory that it fills
-    "client.rack": None,  # only partitioner.rack.aware looks at it
-    "metadata.max.idle.ms": None,  # what is known of a topic is small, and looked up when it is old
+    "client.rack": None,  # only partitioner.rack.aware would use it
+    # A topic's metadata is small, and is refreshed when it is old.
+    "metadata.max.idle.ms": None,
     "partitioner.availability.timeout.ms": AcceptedValues(
         ("0",), "is not built yet: leave it out; partitions of busy nodes get fewer records anyway"
     ),
@@ -115,9 +121,10 @@ PRODUCER: Final[UnsupportedConfigs] = {
 }
 CONSUMER: Final[UnsupportedConfigs] = {
     **_RECORDS,
-    "check.crcs": None,  # they are always checked
+    # CRCs are always checked.
+    "check.crcs": None,
     "internal.throw.on.fetch.stable.offset.unsupported": None,
-    "share.acknowledgement.mode": None,  # only consumers of share groups look at these two
+    "share.acknowledgement.mode": None,  # only share consumers use these two settings
     "share.acquire.mode": None,
 }
 
@@ -128,12 +135,17 @@ PROVIDERS_FILE: Final = (
     | _names("max", "request.size poll.interval.ms")
     | {"acks", "partitioner", "session.timeout.ms"}
 )
-"""Cloud providers hand out one file for all kinds of clients, and for the schema registry. In a dict, a
-client ignores those of these settings that it does not have."""
+"""Settings that a client ignores in a config dict if they are meant for another kind of client.
+
+Cloud providers hand out one file for all kinds of clients and for the schema registry.
+"""
 
 
 def settled(given: Mapping[str, object], elsewhere: UnsupportedConfigs) -> dict[str, object]:
-    """What is left of `given` for this client. Raises `ValueError` for what is not built."""
+    """Return `given` without the ignored settings that `elsewhere` lists.
+
+    Raises `ValueError` if one of them has a value that is not supported.
+    """
     left: dict[str, object] = {}
     for name, value in given.items():
         if name not in elsewhere:

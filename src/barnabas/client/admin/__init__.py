@@ -1,1 +1,11 @@
-"""Administrative calls, one module per thing administered."""
+"""The admin client, with one module for each subject, such as `topics`, `configs` or `acls`.
+
+Each of those modules has a mixin with the public calls, and `api.Admin` combines the mixins.
+`blocking` is generated from it.
+
+A call only builds its request and reads the response. `calls` sends the requests and retries them,
+`routes` finds the node for each item, and `progress` tracks which items are done. Begin with
+`calls`.
+
+`acl_mistakes`, `data_loss` and `readers` produce warnings for the command line and the console.
+"""

@@ -1,4 +1,4 @@
-"""Finds ACLs that a cluster stores but never applies. Such a deny denies nothing.
+"""Finds ACLs that a cluster stores but never applies, such as a deny rule that denies nothing.
 
 Nodes accept these ACLs, as Kafka does, so the command line and the console check them first.
 """
@@ -29,7 +29,10 @@ _OPERATIONS: Final[dict[int, str]] = {
 
 
 def never_matches(acl: AclBinding) -> str | None:
-    """Why no client or no topic matches the ACL, and what to write instead; None if one can."""
+    """Return a message if the ACL can never match a client or a topic, and otherwise None.
+
+    The message gives the reason, and what to write instead.
+    """
     if acl.host != WILDCARD and address_range(acl.host) is None:
         try:
             ip_address(acl.host)
@@ -48,11 +51,12 @@ def never_matches(acl: AclBinding) -> str | None:
 
 
 def likely_mistake(acl: AclBinding) -> str | None:
-    """Why the ACL probably does not do what it seems to; None if nothing suggests that."""
+    """Return a message if the ACL probably does not do what was intended, and otherwise None."""
     if WILDCARD in acl.name and not _is_all(acl):
         return f"{acl.name} is taken literally. {_WILDCARD_HINT}"
     user = acl.principal.partition(":")[2]
-    if WILDCARD in user and user != WILDCARD and "=" not in user:  # CN=*.example.com is a name
+    # A certificate's name, such as CN=*.example.com, may really contain a `*`.
+    if WILDCARD in user and user != WILDCARD and "=" not in user:
         return f"{acl.principal} is taken literally. Name each user, or all with User:*."
     known = [*_OPERATIONS[acl.resource_type].split(), "all"]
     operation = acl.operation.name.lower()

@@ -51,7 +51,10 @@ class AclBinding:
 
 @dataclass(frozen=True, slots=True)
 class AclBindingFilter:
-    """Selects ACLs; None and ANY match all. `PatternType.MATCH` finds every ACL that applies to `name`."""
+    """Selects ACLs. A field that is None or ANY matches every ACL.
+
+    `PatternType.MATCH` finds every ACL that applies to `name`.
+    """
 
     resource_type: AclResourceType = AclResourceType.ANY
     name: str | None = None
@@ -63,7 +66,7 @@ class AclBindingFilter:
 
 
 class Acls(Area):
-    """Access control lists. Without an authorizer on the brokers every call gets SECURITY_DISABLED."""
+    """Calls that manage ACLs. They fail with SECURITY_DISABLED if the brokers have no authorizer."""
 
     async def describe_acls(
         self, wanted: AclBindingFilter | None = None, *, timeout_ms: int | None = None
@@ -173,5 +176,5 @@ def _binding(
 
 
 def _member(kind: type[E], number: int) -> E:
-    """UNKNOWN for a number that is newer than this client."""
+    """Return the enum member for `number`, or UNKNOWN if the number is newer than this client."""
     return kind(number if number in kind.__members__.values() else 0)

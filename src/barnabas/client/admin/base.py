@@ -13,34 +13,34 @@ _NOT_ASKED = -(1 << 31)
 
 
 class Area:
-    """One area of administration: its public coroutines are methods of `Admin`."""
+    """The base class of `Admin`'s mixins. A mixin's public coroutines become methods of `Admin`."""
 
     def _calls(self) -> Calls:
-        """Raises `RuntimeError` when the Admin is not started, or closed."""
+        """Return the `Calls` that sends requests. Raises `RuntimeError` if not started."""
         raise NotImplementedError
 
 
 def failure(code: int, message: str | None = None) -> KafkaError | None:
-    """The error of a code; None when there is none."""
+    """Return the `KafkaError` for an error code, or None if the code means success."""
     return None if code == ErrorCode.NONE else KafkaError(error_code(code), message or None)
 
 
 def check(code: int, message: str | None = None) -> None:
-    """Raise the error of a code, if it is one."""
+    """Raise the `KafkaError` for an error code, unless the code means success."""
     error = failure(code, message)
     if error is not None:
         raise error
 
 
 def allowed(bits: int) -> frozenset[Operation] | None:
-    """Operations from their bits (KIP-430); None when they were not asked for."""
+    """Decode a bit field of authorized operations (KIP-430). None if they were not requested."""
     if bits == _NOT_ASKED:
         return None
     return frozenset(each for each in Operation if bits >> each & 1)
 
 
 def strings(values: Iterable[str]) -> list[str]:
-    """A list of texts; one text alone is a mistake. Raises `TypeError`."""
+    """Return `values` as a list. Raises `TypeError` for a single string, which is a mistake."""
     if isinstance(values, str):
         raise TypeError(f"{values!r} is a single string: give a list")
     return list(values)

@@ -1,4 +1,4 @@
-"""The base of `barnabas.sync.Admin`: runs the asyncio Admin in its own thread."""
+"""The base of `barnabas.sync.Admin`, which runs the asyncio Admin in a background thread."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ R = TypeVar("R")
 
 
 class BlockingAdmin:
-    """Calls from several threads run concurrently. After a fork, create a new Admin."""
+    """Starts and stops the thread of a blocking Admin, and runs calls in it.
+
+    Calls from several threads run concurrently. After a fork, create a new Admin.
+    """
 
     def __init__(self, config: Mapping[str, object] | None = None, /, **options: object) -> None:
         """Raises `ValueError` for an unknown or invalid setting, and `CannotConnect`."""
@@ -27,7 +30,8 @@ class BlockingAdmin:
             self._closed = True
             self._thread.stop()
             if isinstance(error, CannotConnect):
-                raise error.with_traceback(None) from None  # our frames say nothing to the caller
+                # Drop the traceback, because the client's internal frames don't help the caller.
+                raise error.with_traceback(None) from None
             raise
 
     def close(self) -> None:
@@ -53,8 +57,10 @@ class BlockingAdmin:
         self.close()
 
     def _call(self, work: Callable[[Admin], Coroutine[Any, Any, R]]) -> R:
-        """Run a call on the loop and wait. Ctrl-C ends the wait, and the call. Raises `ClientError`
-        when it is closed, or another process's."""
+        """Run a call on the Admin's event loop and wait for it. Ctrl-C cancels the call.
+
+        Raises `ClientError` if the Admin is closed, or was inherited through a fork.
+        """
         if self._closed:
             raise ClientError("the Admin is closed")
         if not self._thread.alive:

@@ -1,4 +1,10 @@
-"""Carries out administrative calls: each item at its node, again after what passes, until time is up."""
+"""Runs admin calls: routes each item to its node, and retries transient errors until a timeout.
+
+A call has a list of items, such as topics, partitions or groups. It proceeds in rounds. In each
+round a `Route` groups the pending items by node, and the call's `Ask` function sends one request to
+each node, concurrently. `CallProgress` records the result of each item. Items with a retriable
+error go into the next round, after a backoff.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +29,18 @@ Response = TypeVar("Response", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class AdminConfig:
-    """What only administration needs."""
+    """The settings that only the admin client has."""
 
     retries: int = 0x7FFFFFFF
-    """How often a call is repeated at most."""
+    """The maximum number of retries of a call."""
 
 
 class Attempt(NamedTuple):
-    """One request of a call: over which connection, and how long (ms) the node may take over it."""
+    """One attempt of a call at one node.
+
+    `node` is None if any node will do. `timeout_ms` is the time that the node may take, for
+    requests that have a timeout field.
+    """
 
     cluster: Cluster
     connection: Connection
@@ -40,18 +50,23 @@ class Attempt(NamedTuple):
     async def ask(
         self, request: Message, response: type[Response], *, at_most: int = 32_767
     ) -> Response:
-        """Send, in a version of `at_most`, and wait. Raises `ClientError`, `UnsupportedVersion`."""
+        """Send a request, in a version no higher than `at_most`, and return the response.
+
+        Raises `ClientError` or `UnsupportedVersion`.
+        """
         version = self.connection.version(type(request), at_most)
         return await self.connection.request(request, response, version=version)
 
 
 Ask = Callable[[Attempt, list[K]], Awaitable[Mapping[K, V | Failure]]]
-"""Sends one node a request for some items, and returns each one's result or error. An error that it
-raises applies to all of them."""
+"""A function that sends one node a request for some items, and returns each one's result or error.
+
+An error that the function raises applies to all of those items.
+"""
 
 
 class Calls:
-    """What the administrative calls of every area are made with."""
+    """Runs the calls of one Admin, with routing, retries and timeouts."""
 
     def __init__(self, cluster: Cluster, config: AdminConfig) -> None:
         self.cluster = cluster
@@ -67,9 +82,10 @@ class Calls:
         retried: Collection[ErrorCode] = CONTROL,
         timeout_ms: int | None = None,
     ) -> dict[K, V]:
-        """Send each node its items, concurrently. Raises `AdminError`.
+        """Run a call on many items, and return each item's result.
 
-        `timeout_ms` limits the whole call; the default is default.api.timeout.ms.
+        `retried` has the error codes to retry. `timeout_ms` limits the whole call, and defaults to
+        `default.api.timeout.ms`. Raises `AdminError` if any item failed.
         """
         clock, config = self.cluster.ports.clock, self.cluster.config
         limit = config.api_timeout_ms if timeout_ms is None else timeout_ms
@@ -103,7 +119,7 @@ class Calls:
         timeout_ms: int | None = None,
         about: str = "",
     ) -> R:
-        """Ask about one thing. Raises `KafkaError`, `ClientError`."""
+        """Run a call that has a single result. Raises its `KafkaError` or `ClientError` directly."""
 
         async def single(attempt: Attempt, _items: list[str]) -> Mapping[str, R]:
             return {about: await ask(attempt)}
@@ -123,7 +139,10 @@ class Calls:
         retried: Collection[ErrorCode] = CONTROL,
         timeout_ms: int | None = None,
     ) -> dict[int, V]:
-        """Query every broker; results by broker id. Raises `AdminError`, `KafkaError`."""
+        """Run a call on every broker, and return the results by broker id.
+
+        Raises `AdminError` or `KafkaError`.
+        """
         clock = self.cluster.ports.clock
         limit = self.cluster.config.api_timeout_ms if timeout_ms is None else timeout_ms
         deadline = clock.monotonic_ms() + limit

@@ -37,7 +37,10 @@ from barnabas.wire.messages.update_features_response import UpdateFeaturesRespon
 
 METADATA_TOPIC = "__cluster_metadata"
 VOTER_CHANGE_MS = 20_000
-"""How long the controller may take over a new voter: less than a broker waits when it forwards."""
+"""The time that the controller gets to add a voter.
+
+It is shorter than the time for which a broker waits for a request that it has forwarded.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +106,10 @@ class Feature:
 
 @dataclass(frozen=True, slots=True)
 class FeaturesDescription:
-    """The features that a node supports, with their finalized levels, by name. `epoch` is the
-    metadata offset of those levels, or -1 if unknown."""
+    """The features that a node supports, by name, with their finalized levels.
+
+    `epoch` is the metadata offset of those levels, or -1 if unknown.
+    """
 
     features: Mapping[str, Feature]
     epoch: int
@@ -253,7 +258,8 @@ class ClusterCalls(Area):
             request = UpdateFeaturesRequest(attempt.timeout_ms, keys, validate_only)
             answer = await attempt.ask(request, UpdateFeaturesResponse)
             check(answer.error_code, answer.error_message)
-            found: dict[str, Failure | None] = dict.fromkeys(names)  # v2 has no results of its own
+            # Version 2 has no results per feature, so each starts as a success.
+            found: dict[str, Failure | None] = dict.fromkeys(names)
             for each in answer.results:
                 found[each.feature] = failure(each.error_code, each.error_message)
             return found

@@ -32,7 +32,7 @@ from barnabas.wire.messages.list_config_resources_response import ListConfigReso
 
 
 class ResourceType(IntEnum):
-    """What a config belongs to."""
+    """The kind of resource that a config belongs to."""
 
     TOPIC = 2
     BROKER = 4
@@ -61,7 +61,7 @@ class ConfigSource(IntEnum):
 
 
 class ConfigType(IntEnum):
-    """What a config's value is."""
+    """The data type of a config's value."""
 
     UNKNOWN = 0
     BOOLEAN = 1
@@ -91,8 +91,11 @@ class AlterOp(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ConfigResource:
-    """The owner of configs: a topic, a group or a client metrics subscription by name, or a broker
-    or its loggers by id. The broker name "" means the defaults of all brokers."""
+    """A resource that has configs.
+
+    `name` is the name of a topic, a group or a client metrics subscription. For a broker or its
+    loggers it is the broker's id, and the broker name "" means the defaults of all brokers.
+    """
 
     kind: ResourceType
     name: str
@@ -103,7 +106,7 @@ class ConfigResource:
 
 @dataclass(frozen=True, slots=True)
 class ConfigSynonym:
-    """One of the places that give a config its value; the first of an entry wins."""
+    """One source of a config's value. The first of a `ConfigEntry`'s synonyms takes precedence."""
 
     name: str
     value: str | None
@@ -149,7 +152,7 @@ class ConfigChange:
 
 
 class Configs(Area):
-    """Configs."""
+    """Calls that describe and change configs."""
 
     async def describe_configs(
         self,

@@ -53,7 +53,7 @@ class ScramCredential:
 
 
 class Credentials(Area):
-    """Credentials of users."""
+    """Calls that describe and change users' SCRAM credentials."""
 
     async def describe_user_scram_credentials(
         self, users: Iterable[str] | None = None, *, timeout_ms: int | None = None

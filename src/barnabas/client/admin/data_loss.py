@@ -1,7 +1,8 @@
-"""Says what a change would delete, before it is made: for the command line and the console.
+"""Estimates the data that a change would delete, so that the command line and console can warn.
 
-Counts come from offsets, which also count transaction markers and compacted records, and brokers
-delete whole segments. So a count is an upper bound. What cannot be counted is said to be unknown.
+A count is an upper bound. It is computed from offsets, which include transaction markers and
+compacted records, and brokers delete only entire segments. Anything that cannot be counted is
+reported as unknown.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ _SPANS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), (
 
 
 class Count(NamedTuple):
-    """The offsets of a topic's partitions that answered, and how many partitions did not."""
+    """A number of records in a topic, and the number of partitions that could not be counted."""
 
     records: int
     unknown_partitions: int
@@ -61,7 +62,7 @@ class Count(NamedTuple):
 
 
 class _Policy(NamedTuple):
-    """The configs that decide which records stay. A limit of -1 is none."""
+    """The configs that determine which records a topic keeps. A limit of -1 means unlimited."""
 
     retention_ms: int
     retention_bytes: int
@@ -92,7 +93,10 @@ async def partial_results(call: Awaitable[Mapping[K, V]]) -> dict[K, V]:
 
 
 async def count_records(admin: Admin, topic: str, before_ms: int | None = None) -> Count:
-    """The records of a topic, or those before its first at `before_ms`. Raises `AdminError`."""
+    """Count a topic's records. Raises `AdminError`.
+
+    With `before_ms`, each partition is counted only up to its first record at or after that time.
+    """
     partitions = (await admin.describe_topics([topic]))[topic].partitions
     names = [(topic, each.partition) for each in partitions if each.leader >= 0]
 
@@ -109,7 +113,7 @@ async def count_records(admin: Admin, topic: str, before_ms: int | None = None) 
 
 
 def deletion_loss(topic: str, count: Count) -> str:
-    """A topic's records in words, and what they mean if the cluster keeps its own state in them."""
+    """Describe the records lost by deleting a topic, and any cluster state that they hold."""
     state = _CLUSTER_STATE.get(topic)
     return f"{count}, with {state}" if state else str(count)
 
@@ -117,7 +121,7 @@ def deletion_loss(topic: str, count: Count) -> str:
 async def config_losses(
     admin: Admin, resource: ConfigResource, changes: Sequence[ConfigChange], now_ms: int
 ) -> list[str]:
-    """A sentence for each way in which the changes let the cluster delete more; none if they don't.
+    """Return a warning for each way in which the changes let the cluster delete more data.
 
     Raises `AdminError` if the changes are invalid.
     """
@@ -175,14 +179,17 @@ def _defaults(
     changes: Iterable[ConfigChange] = (),
     level: ConfigSource = ConfigSource.UNKNOWN,
 ) -> dict[str, str]:
-    """The topic configs that a broker's configs give, after `changes` at `level`."""
+    """Return the topic defaults that follow from a broker's configs.
+
+    `changes` are applied first, at the config source `level`.
+    """
     layers: dict[str, dict[ConfigSource, str | None]] = {
         name: {each.source: each.value for each in entry.synonyms if each.name == name}
         for name, entry in broker.items()
     }
 
     def value(name: str) -> str | None:
-        # The numbers of the sources are in the order of their precedence.
+        # A source with a lower number takes precedence.
         return next((v for _, v in sorted(layers.get(name, {}).items()) if v is not None), None)
 
     for change in changes:

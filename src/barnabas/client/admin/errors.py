@@ -1,4 +1,4 @@
-"""How an administrative call on many items fails: one error that names each of them."""
+"""`AdminError`, the single exception that reports every failed item of an admin call."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class AdminError(Exception):
 
 
 def item_text(item: object) -> str:
-    """How an item is called in a message: `orders-3` for a partition, a topic id in its text form."""
+    """Format an item for a message: a partition as `orders-3`, a topic id in its text form."""
     if isinstance(item, bytes):
         return uuids.to_text(item) if len(item) == _UUID_BYTES else repr(item)
     if isinstance(item, tuple) and len(item) == 2 and isinstance(item[1], int):

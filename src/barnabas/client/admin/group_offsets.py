@@ -41,7 +41,7 @@ from barnabas.wire.partitions import TopicPartition
 
 Committed = dict[TopicPartition, OffsetAndMetadata | None]
 _BY_NAME = 9
-"""From version 10 on topics go by their ids, in OffsetFetch and in OffsetCommit."""
+"""The last version of OffsetFetch and OffsetCommit that identifies topics by name, not by id."""
 LEAVE_REASON = "removed through the Admin client"
 
 
@@ -286,7 +286,7 @@ def _fetch(name: str, some: list[TopicPartition] | None) -> OffsetFetchRequestGr
 
 
 def _committed(group: OffsetFetchResponseGroup) -> Committed | Failure:
-    """By partition; the error of a partition is the group's."""
+    """Return a group's offsets by partition, or the first error of any of its partitions."""
     found: Committed = {}
     for topic in group.topics:
         for part in topic.partitions:

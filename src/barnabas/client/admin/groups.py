@@ -47,12 +47,12 @@ class GroupListing:
     protocol_type: str
     state: str
     kind: str
-    """classic, consumer, share or streams; empty if the broker does not report it."""
+    """The group's type: classic, consumer, share or streams. Empty if the broker omits it."""
 
 
 @dataclass(frozen=True, slots=True)
 class StreamsTasks:
-    """The tasks of a member of a streams group, each a subtopology's id and a partition."""
+    """The tasks of one member of a streams group. Each task is (subtopology id, partition)."""
 
     process_id: str
     active: tuple[tuple[str, int], ...]
@@ -62,7 +62,7 @@ class StreamsTasks:
 
 @dataclass(frozen=True, slots=True)
 class Subtopology:
-    """A part of a streams group's topology: the topics that it reads, and those of its stores."""
+    """A part of a streams group's topology, with its input topics and its stores' changelogs."""
 
     id: str
     source_topics: tuple[str, ...]
@@ -74,9 +74,9 @@ class Subtopology:
 class GroupMember:
     """A member of a group, with its assigned partitions.
 
-    Classic groups report no `epoch`. Consumer and streams groups also report `target` (the target
-    assignment) and `protocol` (the member's own, which may be "classic"). In a streams group,
-    `partitions` are those that the active `tasks` read.
+    Classic groups report no `epoch`. Consumer and streams groups also report `target`, the target
+    assignment, and `protocol`, the protocol that this member uses, which may be "classic". In a
+    streams group, `partitions` are those that the active `tasks` read.
     """
 
     member_id: str
@@ -113,7 +113,7 @@ class GroupDescription:
 
 
 class Groups(Area):
-    """Groups and their members."""
+    """Calls that list and describe groups."""
 
     async def list_groups(
         self,
@@ -229,7 +229,10 @@ class Groups(Area):
 
 
 def _of_consumers(found: GroupDescription | Failure) -> GroupDescription | Failure:
-    """A group without a protocol type has offsets that were committed by hand."""
+    """Replace the description of a group whose members are not consumers with an error.
+
+    An empty protocol type is accepted. Such a group only has offsets that were committed manually.
+    """
     if isinstance(found, GroupDescription) and found.protocol_type not in (CONSUMER, ""):
         return KafkaError(
             ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
@@ -242,7 +245,10 @@ def _of_consumers(found: GroupDescription | Failure) -> GroupDescription | Failu
 async def _consumer_groups(
     attempt: Attempt, names: Sequence[str], operations: bool
 ) -> dict[str, GroupDescription | Failure]:
-    """The groups of KIP-848 among these. What is not in the result may be a classic group."""
+    """Describe those of the groups that use the consumer protocol of KIP-848.
+
+    A group that is missing from the result may be a classic group.
+    """
     if not attempt.connection.supports(ConsumerGroupDescribeRequest):
         return {}
     request = ConsumerGroupDescribeRequest(list(names), operations)

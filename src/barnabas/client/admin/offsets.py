@@ -1,4 +1,4 @@
-"""Where partitions begin and end, and what was written when: ListOffsets."""
+"""Looks up the start and end offsets of partitions, and offsets by timestamp (ListOffsets)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class OffsetSpec(IntEnum):
     MAX_TIMESTAMP = listing.MAX_TIMESTAMP
     """The record with the largest timestamp."""
     EARLIEST_LOCAL = listing.EARLIEST_LOCAL
-    """The first offset on the broker's own disk."""
+    """The first offset on the broker's local disk."""
     LATEST_TIERED = listing.LATEST_TIERED
     """The last offset in remote storage."""
     EARLIEST_PENDING_UPLOAD = listing.EARLIEST_PENDING_UPLOAD
@@ -33,7 +33,7 @@ class OffsetSpec(IntEnum):
 
 
 class Offsets(Area):
-    """Offsets of partitions."""
+    """The call that looks up the offsets of partitions."""
 
     async def list_offsets(
         self,

@@ -1,4 +1,4 @@
-"""What has become of each item of an administrative call: done, failed, or to be asked again. Pure."""
+"""Tracks whether each item of an admin call has succeeded, has failed or is pending. No I/O."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ V = TypeVar("V")
 Failure = KafkaError | ClientError
 
 UNKNOWN_RETRIES: Final = 4
-"""Retries for an unknown topic. A new topic takes a moment to reach every broker, but a misspelled
-one should not cost the whole timeout, as it does in Kafka's client."""
+"""The maximum number of retries for an unknown topic.
+
+A new topic takes a short time to reach every broker. A misspelled one, however, should not cost the
+entire timeout, as it does in Kafka's client.
+"""
 
 CONTROL: Final = frozenset({ErrorCode.NOT_CONTROLLER})
-"""What a request for the controller is repeated after."""
+"""The errors after which a request to the controller is retried."""
 COORDINATOR: Final = frozenset(
     {
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -26,7 +29,7 @@ COORDINATOR: Final = frozenset(
         ErrorCode.NOT_COORDINATOR,
     }
 )
-"""What a request for a coordinator is repeated after, once it was looked up again."""
+"""The errors after which a request to a coordinator is retried, following a new lookup."""
 LEADER: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -40,15 +43,16 @@ LEADER: Final = frozenset(
         ErrorCode.OFFSET_NOT_AVAILABLE,
     }
 )
-"""What a request for a leader is repeated after, with newer metadata."""
+"""The errors after which a request to a partition's leader is retried, with fresh metadata."""
 UNKNOWN_TOPIC: Final = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 
 
 class CallProgress(Generic[K, V]):
-    """Pending items are in `left`, in their original order.
+    """The results, failures and pending items of one admin call.
 
     `retried` holds the error codes to retry. Connection errors and timeouts are always retried, as
-    in Kafka's client. So is an unknown topic, for the items in `recent`.
+    in Kafka's client. An unknown topic is also always retried for an item in `recent`, which holds
+    the topics that were just created.
     """
 
     def __init__(
@@ -63,7 +67,7 @@ class CallProgress(Generic[K, V]):
 
     @property
     def left(self) -> list[K]:
-        """What is to be asked for."""
+        """The items that are still pending, in their original order."""
         return list(self._left)
 
     def answered(self, asked: Iterable[K], answers: Mapping[K, V | Failure]) -> None:
@@ -90,8 +94,10 @@ class CallProgress(Generic[K, V]):
                 self._end(item, error)
 
     def give_up(self, late: ClientError) -> None:
-        """Out of time or retries: fail each pending item with its last error, or else with
-        `late`."""
+        """Fail each pending item, because the time or the retries have run out.
+
+        An item gets its last error, or `late` if it has had none.
+        """
         for item, error in list(self._left.items()):
             self._end(item, error or late)
 

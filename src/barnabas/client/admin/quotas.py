@@ -25,12 +25,15 @@ from barnabas.wire.messages.describe_client_quotas_request import (
 from barnabas.wire.messages.describe_client_quotas_response import DescribeClientQuotasResponse
 
 Entity = Mapping[str, str | None]
-"""Names by type ("user", "client-id", "ip"); the name None is the default entity of its type."""
+"""The user, client id or address that a quota applies to, as a mapping from type to name.
+
+The types are "user", "client-id" and "ip". The name None is the default entity of its type.
+"""
 _NAMED, _DEFAULT, _ANY = 0, 1, 2
 
 
 class AnyName(Enum):
-    """Stands for every name of a type, the default included, in a filter of quotas."""
+    """The type of `ANY_NAME`, which in a quota filter matches every name, including the default."""
 
     ANY_NAME = "any"
 
@@ -55,7 +58,7 @@ class QuotaAlteration:
 
 
 class Quotas(Area):
-    """Client quotas."""
+    """Calls that describe and change client quotas."""
 
     async def describe_client_quotas(
         self,

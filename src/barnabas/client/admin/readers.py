@@ -1,4 +1,4 @@
-"""Finds the groups that a re-drive would give records a second time."""
+"""Finds the groups that would see records twice if dead letters were re-driven to their topic."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ _TIMEOUT_MS: Final = 10_000
 
 
 async def other_readers(admin: Admin, failed_in: Mapping[str, Set[str | None]]) -> list[str]:
-    """A sentence for each topic that other groups read, and one if some groups cannot be checked.
+    """Return a warning for each topic that other groups read, and one if some can't be checked.
 
-    `failed_in` has, by topic, the groups in which its records failed. A group reads a topic if it has
-    offsets or an assignment there.
+    `failed_in` maps each topic to the groups in which its records failed. A group counts as reading
+    a topic if it has offsets or an assignment in that topic.
     """
     if not failed_in:
         return []

@@ -1,4 +1,7 @@
-"""Which node to ask about what: any, the controller, a coordinator, a leader, a broker by its id."""
+"""Routes: functions that choose the node to which each item of an admin call is sent.
+
+There are routes to any node, the controller, a coordinator, a leader, and a broker given by id.
+"""
 
 from __future__ import annotations
 
@@ -20,30 +23,38 @@ TRANSACTION = 1
 
 @dataclass(slots=True)
 class Routed(Generic[K]):
-    """Items by the node that is to be asked (None: any), and those for which none is known."""
+    """The result of a route: the items grouped by node, and errors for items without a node.
+
+    The node None means any node.
+    """
 
     by_node: dict[int | None, list[K]] = field(default_factory=dict)
     failures: dict[K, Failure] = field(default_factory=dict)
 
     def add(self, node: int | None, item: K) -> None:
-        """Ask `node` about `item`."""
+        """Route `item` to `node`."""
         self.by_node.setdefault(node, []).append(item)
 
 
 Route = Callable[[Cluster, list[K], bool], Awaitable[Routed[K]]]
-"""Finds nodes for items; the flag marks a retry. A `KafkaError` or `ClientError` from it applies to
-all items."""
+"""A function that finds the node for each item. Its last argument is True on a retry.
+
+A `KafkaError` or `ClientError` that it raises applies to all items.
+"""
 T = TypeVar("T", bound=Any)
 
 
 async def any_node(_cluster: Cluster, items: list[T], _again: bool) -> Routed[T]:
-    """Whichever node answers."""
+    """Route all items to any available node."""
     return Routed({None: items})
 
 
 async def controller(cluster: Cluster, items: list[T], again: bool) -> Routed[T]:
-    """Any broker at first, since brokers forward to the controller. On a retry, the node that the
-    metadata names as controller."""
+    """Route all items to the controller.
+
+    The first attempt goes to any broker, since brokers forward to the controller. A retry goes to
+    the node that the metadata names as the controller.
+    """
     if not again:
         return Routed({None: items})
     await cluster.refresh()
@@ -52,13 +63,13 @@ async def controller(cluster: Cluster, items: list[T], again: bool) -> Routed[T]
 
 
 async def all_brokers(cluster: Cluster) -> list[int]:
-    """The ids of all brokers, as of now. Raises `KafkaError`, `ClientError`."""
+    """Refresh the metadata and return the ids of all brokers. Raises `KafkaError`, `ClientError`."""
     await cluster.refresh()
     return sorted(cluster.metadata.nodes)
 
 
 async def brokers(cluster: Cluster, items: list[int], _again: bool) -> Routed[int]:
-    """The items are broker ids; each goes to that broker."""
+    """Route each item, which is a broker id, to that broker."""
     missing = any(item not in cluster.metadata.nodes for item in items)
     if missing:
         await cluster.refresh()
@@ -77,7 +88,7 @@ def no_broker(broker: int) -> KafkaError:
 
 
 def broker(node: int | None) -> Route[Any]:
-    """Everything is asked of one broker; None: of any."""
+    """Return a route that sends all items to the broker `node`, or to any broker if it is None."""
 
     async def route(cluster: Cluster, items: list[Any], _again: bool) -> Routed[Any]:
         if node is not None and node not in cluster.metadata.nodes:
@@ -92,8 +103,11 @@ def broker(node: int | None) -> Route[Any]:
 async def leaders(
     cluster: Cluster, items: list[TopicPartition], again: bool
 ) -> Routed[TopicPartition]:
-    """The leaders of partitions; metadata is asked for after an error, for partitions that are not
-    known, and when it is older than metadata.max.age.ms."""
+    """Route each partition to its leader.
+
+    The metadata is refreshed first on a retry, if a leader is unknown, or if it is older than
+    `metadata.max.age.ms`.
+    """
     age = cluster.ports.clock.monotonic_ms() - cluster.metadata.updated_ms
     stale = again or age >= cluster.config.metadata_max_age_ms
     if stale or any(cluster.metadata.leader(*item) < 0 for item in items):
@@ -123,7 +137,10 @@ def _leaderless(cluster: Cluster, item: TopicPartition) -> KafkaError:
 
 
 def coordinators(kind: int) -> Route[str]:
-    """The coordinators of groups (GROUP) or of transactional ids (TRANSACTION), looked up each time."""
+    """Return a route that sends each item to its coordinator, looked up on every attempt.
+
+    `kind` is GROUP if the items are group ids, and TRANSACTION if they are transactional ids.
+    """
 
     async def route(cluster: Cluster, items: list[str], _again: bool) -> Routed[str]:
         request = FindCoordinatorRequest(key_type=kind, coordinator_keys=list(items))
@@ -147,7 +164,7 @@ def coordinators(kind: int) -> Route[str]:
 
 
 def coordinator(kind: int, key: str) -> Route[Any]:
-    """The coordinator of one group or transactional id is asked about everything."""
+    """Return a route that sends all items to the coordinator of one group or transactional id."""
     find = coordinators(kind)
 
     async def route(cluster: Cluster, items: list[Any], again: bool) -> Routed[Any]:
@@ -160,7 +177,7 @@ def coordinator(kind: int, key: str) -> Route[Any]:
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
-    """Numbers of partitions by topic, in the order given."""
+    """Group partition numbers by topic, keeping their order."""
     topics: dict[str, list[int]] = {}
     for topic, number in partitions:
         topics.setdefault(topic, []).append(number)

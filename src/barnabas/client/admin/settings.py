@@ -1,4 +1,4 @@
-"""A caller's settings for an Admin: Kafka's names in a dict, or Python's spelling as keywords."""
+"""Parses an Admin's settings, given as a dict with Kafka's names or as keyword arguments."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Value = TypeVar("Value")
 _BOOTSTRAP: Final = "bootstrap.servers"
 _RETRIES: Final = "retries"
 ADMIN: Final = (*CLIENT, _RETRIES, _BOOTSTRAP)
-"""Every setting that there is."""
+"""The names of an Admin's settings, apart from the security settings."""
 
 
 class AdminSettings(NamedTuple):
@@ -28,9 +28,9 @@ class AdminSettings(NamedTuple):
 
 
 def connection_settings(settings: Mapping[str, Value]) -> dict[str, Value]:
-    """Of the settings of any kind of client, those that an Admin needs to connect in the same way.
+    """Select from any client's settings those that an Admin needs to connect in the same way.
 
-    Misspelled security settings stay, so that the Admin refuses them.
+    Misspelled security settings are kept, so that the Admin refuses them.
     """
     names = {*ADMIN, *librdkafka_names.names_for(ADMIN), *CLIENT_NAMES}
     return {
@@ -43,8 +43,10 @@ def connection_settings(settings: Mapping[str, Value]) -> dict[str, Value]:
 def admin_settings(
     config: Mapping[str, object] | None, options: Mapping[str, object]
 ) -> AdminSettings:
-    """Parse an Admin's settings. Raises `ValueError`, which suggests the nearest name for an
-    unknown one."""
+    """Parse an Admin's settings.
+
+    Raises `ValueError`, which suggests the nearest name for an unknown setting.
+    """
     given = named(config, options, ADMIN, unsupported_configs.ADMIN)
     addresses = parse_addresses(given.pop(_BOOTSTRAP, DEFAULT))
     client: dict[str, Any] = {}

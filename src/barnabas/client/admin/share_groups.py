@@ -1,4 +1,4 @@
-"""Administration of share groups (KIP-932): their members, and where they are in each partition."""
+"""Administration of share groups (KIP-932): their members, and their progress in each partition."""
 
 from __future__ import annotations
 
@@ -45,10 +45,15 @@ from barnabas.wire.share_tags import GivenUp, find_given_up
 class ShareOffset:
     """A share group's progress in one partition.
 
-    All records below `start_offset` are finished; it is None until a member has first fetched.
-    Apache Kafka stores it lazily, so there it may be behind the first unfinished record.
-    `lag` counts the unfinished records from there on, and is None if the broker does not know it.
-    `given_up` has the latest 100 ranges that ended without being accepted. Apache Kafka reports none.
+    All records below `start_offset` are finished. It is None until a member has fetched from the
+    partition. Apache Kafka stores it lazily, so on Kafka it may be behind the first unfinished
+    record.
+
+    `lag` counts the unfinished records from `start_offset` on, and is None if the broker does not
+    know it.
+
+    `given_up` has the latest 100 ranges of records that will not be delivered again although no
+    consumer accepted them. Apache Kafka reports none.
     """
 
     start_offset: int | None
@@ -60,7 +65,7 @@ ShareOffsets = dict[TopicPartition, ShareOffset]
 
 
 class ShareGroups(GroupOffsets):
-    """Share groups and their offsets."""
+    """Calls that describe share groups and manage their offsets."""
 
     async def describe_share_groups(
         self,

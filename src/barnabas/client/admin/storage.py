@@ -1,4 +1,4 @@
-"""Administration of what is stored: records to delete, log directories, producers."""
+"""Administration of stored data: deleting records, log directories, and producer state."""
 
 from __future__ import annotations
 
@@ -34,14 +34,16 @@ from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.private_tags import REMOTE_SIZE, find_tag
 
 HIGH_WATERMARK: Final = -1
-"""As an offset to delete to: everything that a consumer may read by now."""
+"""An offset for `delete_records` that deletes all records up to the high watermark."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredReplica:
-    """A replica in a log directory, with its `size` in bytes and `lag` in offsets. A `future`
-    replica replaces the one in another directory when it has caught up. `remote_size` is the
-    partition's bytes in tiered storage; only a Barnabas leader reports it."""
+    """A replica in a log directory, with its `size` in bytes and its `lag` in offsets.
+
+    A `future` replica replaces the one in another directory when it has caught up. `remote_size` is
+    the partition's bytes in tiered storage, which only a Barnabas leader reports.
+    """
 
     topic: str
     partition: int
@@ -78,8 +80,10 @@ class Replica(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ReplicaLogDir:
-    """The directory and lag of a replica, and of the future replica that will replace it. They are
-    None and -1 if there is no such replica."""
+    """The directory and lag of a replica, and of the future replica that will replace it.
+
+    The directory is None and the lag is -1 if there is no such replica.
+    """
 
     current: str | None = None
     current_lag: int = -1
@@ -146,8 +150,9 @@ class Storage(Area):
     async def alter_replica_log_dirs(
         self, paths: Mapping[Replica, str], *, timeout_ms: int | None = None
     ) -> None:
-        """Start moving replicas between log directories. `describe_replica_log_dirs` shows
-        progress.
+        """Start moving replicas between log directories.
+
+        `describe_replica_log_dirs` shows the progress.
 
         Args:
             paths: The target directory, one of the broker's `log.dirs`, by replica.

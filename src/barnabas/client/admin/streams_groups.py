@@ -35,7 +35,7 @@ _OTHER_TYPE = (
 
 
 class StreamsGroups(ShareGroups):
-    """Streams groups. Their offsets are those of consumer groups, and take the same calls."""
+    """Calls that describe streams groups. For their offsets, use the calls for consumer groups."""
 
     async def describe_streams_groups(
         self,

@@ -28,7 +28,7 @@ from barnabas.wire.messages.expire_delegation_token_response import ExpireDelega
 from barnabas.wire.messages.renew_delegation_token_request import RenewDelegationTokenRequest
 from barnabas.wire.messages.renew_delegation_token_response import RenewDelegationTokenResponse
 
-#: These responses have no error message, so the client supplies one.
+#: Explanations by error code. The responses to token requests have no error message.
 _EXPLANATIONS: Final[dict[int, str]] = {
     ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED: "Set delegation.token.secret.key on every node.",
     ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: (
@@ -44,9 +44,10 @@ _EXPLANATIONS: Final[dict[int, str]] = {
 
 @dataclass(frozen=True, slots=True)
 class DelegationToken:
-    """A token that logs in as its owner. Principals read `User:alice`; times are ms since the epoch.
+    """A token with which a client logs in as the token's owner.
 
-    `requester` is empty if the broker is older than Kafka 3.3.
+    Principals have the form `User:alice`, and times are ms since the epoch. `requester` is empty if
+    the broker is older than Kafka 3.3.
     """
 
     token_id: str
@@ -69,7 +70,7 @@ class DelegationToken:
 
 
 class DelegationTokens(Area):
-    """Delegation tokens."""
+    """Calls that create, renew, expire and describe delegation tokens."""
 
     async def create_delegation_token(
         self,
@@ -204,7 +205,7 @@ def _type_and_name(principal: str) -> tuple[str, str]:
 
 
 def _users(token: CreateDelegationTokenResponse | DescribedDelegationToken) -> tuple[str, str]:
-    """The owner and the requester."""
+    """Return the principals of the token's owner and requester."""
     name = token.token_requester_principal_name
     requester = name and f"{token.token_requester_principal_type}:{name}"
     return f"{token.principal_type}:{token.principal_name}", requester

@@ -1,4 +1,4 @@
-"""Topics by name, in pages of partitions (DescribeTopicPartitions, KIP-966)."""
+"""Describes topics by name with DescribeTopicPartitions, which returns pages (KIP-966)."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ from barnabas.wire.messages.describe_topic_partitions_response import (
 
 @dataclass(frozen=True, slots=True)
 class PartitionDescription:
-    """A partition. Brokers are given by id; `leader` is -1 if there is none.
+    """One partition of a topic. Brokers are given by id, and `leader` is -1 if there is none.
 
-    `elr` are the out-of-sync replicas that can become leader without loss, and `last_known_elr`
-    those that last could. Both are None if the broker did not report them.
+    `elr` are the eligible leader replicas: they are out of sync, but can become leader without
+    loss. `last_known_elr` are the replicas that were last eligible. Both are None if the broker did
+    not report them.
     """
 
     partition: int
@@ -57,7 +58,10 @@ class TopicDescription:
 async def pages(
     attempt: Attempt, names: Iterable[str], limit: int
 ) -> dict[str | bytes, TopicDescription | Failure]:
-    """Descriptions of topics, however many pages they take. Raises `ClientError`, `KafkaError`."""
+    """Describe topics by fetching all pages, of at most `limit` partitions each.
+
+    Raises `ClientError` or `KafkaError`.
+    """
     request = DescribeTopicPartitionsRequest(
         [TopicRequest(name) for name in sorted(names)], response_partition_limit=limit
     )

@@ -91,7 +91,7 @@ class TopicListing:
 
 
 class Topics(Area):
-    """Topics and partitions."""
+    """Calls that create, describe and delete topics, and add partitions."""
 
     async def create_topics(
         self,
@@ -297,7 +297,7 @@ class Topics(Area):
 
 
 def _topics(topics: Iterable[Topic]) -> list[Topic]:
-    """Names and ids. Raises `TypeError` for anything else."""
+    """Return the topic names and ids as a list. Raises `TypeError` for anything else."""
     if isinstance(topics, str | bytes):
         raise TypeError(f"{topics!r} is one topic: give a list of them")
     found = list(topics)
@@ -357,7 +357,10 @@ def _more(name: str, wanted: int | NewPartitions) -> CreatePartitionsTopic:
 async def _by_metadata(
     attempt: Attempt, wanted: Sequence[str | bytes], operations: bool
 ) -> dict[str | bytes, TopicDescription | Failure]:
-    """Topics by their ids, and by their names at a node that has no pages of partitions."""
+    """Describe topics with a Metadata request.
+
+    This is used for topic ids, and for names if the node lacks DescribeTopicPartitions.
+    """
     request = MetadataRequest(
         [
             MetadataRequestTopic(each, None)

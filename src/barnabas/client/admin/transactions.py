@@ -24,7 +24,7 @@ from barnabas.wire.messages.write_txn_markers_request import (
 from barnabas.wire.messages.write_txn_markers_response import WriteTxnMarkersResponse
 from barnabas.wire.partitions import TopicPartition
 
-#: Nothing is ever written with the producer that fences.
+#: The transaction timeout sent when fencing. It is minimal, because the new epoch never writes.
 _FENCE_TIMEOUT_MS = 1
 
 
@@ -40,7 +40,7 @@ class TransactionListing:
 
 @dataclass(frozen=True, slots=True)
 class TransactionDescription:
-    """A transactional id; `start_ms` is -1 when no transaction is open."""
+    """The state of a transactional id. `start_ms` is -1 when no transaction is open."""
 
     transactional_id: str
     coordinator: int
@@ -61,7 +61,7 @@ class FencedProducer:
 
 
 class Transactions(Area):
-    """Transactions."""
+    """Calls that list, describe and abort transactions, and fence producers."""
 
     async def list_transactions(
         self,
@@ -218,7 +218,8 @@ class Transactions(Area):
 
         async def ask(attempt: Attempt, left: list[str]) -> dict[str, FencedProducer | Failure]:
             found: dict[str, FencedProducer | Failure] = {}
-            for name in left:  # InitProducerId takes one
+            # InitProducerId takes only one id per request.
+            for name in left:
                 request = InitProducerIdRequest(name, _FENCE_TIMEOUT_MS)
                 answer = await attempt.ask(request, InitProducerIdResponse)
                 found[name] = failure(answer.error_code) or FencedProducer(

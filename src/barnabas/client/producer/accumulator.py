@@ -1,7 +1,29 @@
-"""Collects records into batches by size and partition. No socket, no clock.
+"""Collects records into batches, one open batch per partition. It uses no socket and no clock.
 
-A batch is open until a record does not fit, it has lingered, or it is flushed. It counts against
-`buffer.memory` until it is delivered or fails.
+A record is appended on one of two paths. If it fits in its partition's open batch, the compiled
+`OpenBatches` (`records/kernels/sending.py`) writes it there, without this module. Otherwise
+`Accumulator` closes the full batch, begins a new one, and lets `OpenBatches` try again. An empty
+batch accepts any record, so a record that is larger than `batch.size` gets a batch to itself.
+
+A batch is open (`BatchState.OPEN`) until one of these events makes it `READY`:
+
+| event                                         method
+| the next record does not fit                  `close`
+| `linger.ms` has passed, or memory is full     `shut`, called by the core
+| the producer is flushed                       `close_all`
+
+Invariants:
+
+* A partition has at most one open batch, and the core queues each batch as soon as it is begun.
+  Batches are therefore sent in the order in which their records were appended.
+* A record counts against `buffer.memory` from its append until its batch is delivered or fails,
+  because the batch is kept for retries. The size that is counted is an upper bound of the record's
+  size before compression.
+* The accumulator never refuses a record for lack of memory. Callers check `full` before they
+  append, so the last record or chunk may exceed the limit.
+
+The accumulator sends nothing. It sets `needs_drain` when the sender should look for batches to send
+before its timer fires.
 """
 
 from __future__ import annotations
@@ -21,26 +43,31 @@ from barnabas.records.record import Headers
 from barnabas.wire.partitions import TopicPartition
 
 Piece = tuple[ProducerBatch, int, int]
-"""Records of one call in one batch: the batch, the index of the first, and how many."""
+"""The records that one call added to one batch: (batch, index of the first record, count)."""
 SMALL_BATCH_BYTES: Final = 16_384
-"""`too_large` goes no lower than Java's default: other topics should not suffer more."""
+"""The lower limit for the batch size when `too_large` reduces it. This is Java's default.
+
+All topics share one batch size, so one topic's low limit should not shrink it any further.
+"""
 NEVER: Final = 1 << 62
-"""Milliseconds."""
+"""A time in milliseconds that is never reached. It means that no timer is set."""
 
 
 class _Place:
-    """Where a record went whose caller gave no `Receipt`."""
+    """A `Receipt` for callers that pass none. It receives the record's batch and index."""
 
     index: int
     batch: ProducerBatch
 
 
 class Accumulator:
-    """The open batches and the choice of partitions.
+    """Keeps the open batch of each partition, and the partitioner of each topic.
 
-    `begun` is called for each new batch, `waiting` counts the queued batches of a topic's
-    partitions, and `below(n)` draws from [0, n). `needs_drain` is set when a batch fills up, or when a
-    new one will be due before the next scheduled check at `next_look_ms`.
+    `below(n)` returns a random integer in [0, n). `begun` is called with each new batch. `waiting`
+    returns the number of queued batches for each of the given partitions of a topic.
+
+    The sender stores the time of its next timer in `next_look_ms`. `needs_drain` is set when a
+    batch fills up, or when a new batch will be due before that time.
     """
 
     def __init__(
@@ -54,7 +81,7 @@ class Accumulator:
         self.open = OpenBatches(
             min(config.batch_size, config.max_request_size), config.buffer_memory
         )
-        """Takes the records that fit in an open batch."""
+        """The compiled fast path, which appends the records that fit in an open batch."""
         self.memory = config.buffer_memory
         self._below = below
         self._begun = begun
@@ -65,7 +92,7 @@ class Accumulator:
         self.needs_drain = False
         self.next_look_ms = NEVER
         self.closed: list[ProducerBatch] = []
-        """Closed batches, for background compression."""
+        """Closed batches that the sender has not yet passed to background compression."""
 
     # -- topics --
 
@@ -80,13 +107,17 @@ class Accumulator:
         return self._partitioners.keys()
 
     def learn(self, topic: str, partitions: int, available: Sequence[int] | None = None) -> None:
-        """A topic has this many partitions; `available` are those with a leader (default: all)."""
+        """Add a topic, or update its number of partitions.
+
+        `available` lists the partitions that have a leader. The default is all of them.
+        """
         self._available[topic] = range(partitions) if available is None else available
         config, known = self._config, self._partitioners.get(topic)
         if known is None:
             known = self._partitioners[topic] = self._partitioner(topic, partitions)
         known.resize(partitions)
-        # In plain Python the partitioner's cache of keys is faster than a hash.
+        # Compiled code hashes the keys itself. Uncompiled, the partitioner's cache of keys is
+        # faster.
         hashed = COMPILED and config.partitioner in BY_MURMUR2 and not known.is_free(b"k")
         self.open.learn(topic, known, hashed)
 
@@ -111,7 +142,7 @@ class Accumulator:
 
     @property
     def buffered_bytes(self) -> int:
-        """What counts against `buffer.memory`."""
+        """The number of bytes that count against `buffer.memory`."""
         return self.open.buffered_bytes
 
     @buffered_bytes.setter
@@ -137,6 +168,9 @@ class Accumulator:
     ) -> ProducerBatch:
         """Append a record and return its batch. The topic must be known.
 
+        `own_time` means that the application chose the timestamp, which may take more bytes.
+        `receipt` receives the record's batch and index.
+
         Raises `RecordTooLarge`, and `ValueError` for an unknown partition.
         """
         place: Receipt = _Place() if receipt is None else receipt
@@ -148,7 +182,10 @@ class Accumulator:
     def _roll_batch(
         self, topic: str, partition: int | None, key: bytes | None, size: int, now: int
     ) -> None:
-        """Close the full batch, or start a new one, so that the record will fit."""
+        """Close the partition's open batch if it has records, and otherwise begin a new batch.
+
+        Callers repeat this until the record fits.
+        """
         if size > self._config.max_request_size:
             raise RecordTooLarge(
                 f"a record of {size} bytes exceeds max.request.size "
@@ -185,7 +222,10 @@ class Accumulator:
         return batch
 
     def extend(self, topic: str, partition: int | None, rows: Chunk, now: int) -> list[Piece]:
-        """Append many records and return their places in batches. The caller checks `full`."""
+        """Append a chunk of records, and return which records went into which batch.
+
+        The caller must check `full` first.
+        """
         lists, at, end = rows
         if partition is not None:
             self._check(topic, partition)
@@ -200,7 +240,7 @@ class Accumulator:
     # -- batches --
 
     def close(self, batch: ProducerBatch) -> None:
-        """Close a full batch."""
+        """Close a full batch, request a drain, and let the sticky partitioner move on."""
         self.shut(batch)
         self.needs_drain = True
         self._partitioners[batch.topic].batch_full(batch.partition)
@@ -214,12 +254,12 @@ class Accumulator:
             self.closed.append(batch)
 
     def close_all(self) -> None:
-        """Whatever is gathered goes out now, without lingering."""
+        """Close all open batches, so that they are sent without waiting for `linger.ms`."""
         for batch in list(self._open.values()):
             self.shut(batch)
 
     def too_large(self, batch: ProducerBatch) -> None:
-        """A broker refused a batch for its size: make the next ones smaller."""
+        """Reduce the size of future batches, after a broker refused `batch` as too large."""
         self.open.batch_size = min(self.open.batch_size, max(batch.size // 2, SMALL_BATCH_BYTES))
 
     def released(self, batch: ProducerBatch) -> None:

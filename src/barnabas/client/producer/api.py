@@ -59,10 +59,10 @@ class Producer(ProducerBase[K, V]):
         self._encoding: Encoding | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._owner = (0, 0)
-        """The process and thread that started it."""
+        """The ids of the process and the thread that started the producer."""
         self._marker: Sequence[int] = b"\0"
         self._headers: Headers = ()
-        """The last ones that were checked."""
+        """The most recently validated headers. Passing the same object again skips the check."""
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
 
     @property
@@ -147,7 +147,7 @@ class Producer(ProducerBase[K, V]):
         return self._sender
 
     async def _settled(self) -> Sender:
-        """The sender, once it has received every record sent so far."""
+        """Wait until no record is waiting for a serializer, then return the sender."""
         if self._encoding is not None:
             await self._encoding.settled()
         return self._running()
@@ -186,7 +186,7 @@ class Producer(ProducerBase[K, V]):
             print(delivery.result().offset)
         """
         sender, loop = self._sender, self._loop
-        # `_running_loop` asks for the process id, which can take as long as all the rest.
+        # Avoid `_running_loop` if possible: it gets the process id, which can double the cost.
         at_home = self._marker[0] and thread_id() == self._owner[1] and loop and loop.is_running()
         if sender is None or not (at_home or _running_loop() is loop):
             sender = self._running()
@@ -199,7 +199,7 @@ class Producer(ProducerBase[K, V]):
         kept: Headers = ()
         if headers:
             kept = self._headers
-            if headers is not kept:  # equal ones may have other bytes
+            if headers is not kept:  # not `!=`: equal headers may have different bytes
                 kept = self._headers = as_headers(headers)
         name: Any = key
         content: Any = value
@@ -259,7 +259,7 @@ class Producer(ProducerBase[K, V]):
         """
         sender = await self._settled()
         check_topic(topic)
-        columns: tuple[Any, Any, Any] = values, keys, headers  # the sender checks them
+        columns: tuple[Any, Any, Any] = values, keys, headers  # the sender validates them
         if self._encoding is not None:
             columns = await self._encoding.columns(topic, values, keys, headers)
         return await sender.send_many(
@@ -339,7 +339,8 @@ class Producer(ProducerBase[K, V]):
         """Deliver all records and commit the transaction.
 
         If a record failed, this raises its error, and you must abort. After a timeout or a lost
-        connection the commit may have succeeded: call this again, or abort, which reports it.
+        connection the commit may have succeeded. Call this again, or call `abort_transaction`,
+        which raises `AlreadyCommitted` if it did.
         """
         await transactions_of(await self._settled()).commit()
 
@@ -417,7 +418,7 @@ class Producer(ProducerBase[K, V]):
 
 
 def transactions_of(sender: Sender) -> Transactions:
-    """The transactional side. Raises `RuntimeError` without `transactional.id`."""
+    """Return the sender's `Transactions`. Raises `RuntimeError` without `transactional.id`."""
     if sender.transactions is None:
         raise RuntimeError("transactions need the setting transactional.id")
     return sender.transactions

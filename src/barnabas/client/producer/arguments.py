@@ -14,7 +14,7 @@ from barnabas.metrics.prometheus import Metrics
 from barnabas.ports import Buffer
 from barnabas.serialization.base import Serializer
 
-if TYPE_CHECKING:  # which has it from Python 3.13 on only
+if TYPE_CHECKING:  # typing.TypeVar has `default` only from Python 3.13 on
     from typing_extensions import TypeVar
 
     K = TypeVar("K", default=Buffer)
@@ -27,7 +27,10 @@ else:
 
 
 class ProducerBase(Generic[K, V]):
-    """A producer of keys K and values V: bytes, unless there are serializers."""
+    """The base class of both producers.
+
+    K and V are the types of keys and values. They are bytes unless serializers are given.
+    """
 
     @overload
     def __init__(
@@ -62,20 +65,21 @@ class ProducerBase(Generic[K, V]):
         self, config: Mapping[str, object] | None = None, /, **options: object
     ) -> None: ...
     def __init__(self, config: Mapping[str, object] | None = None, /, **options: object) -> None:
-        """Raises `ValueError` for an unknown or invalid setting."""
+        """Parse the settings. Raises `ValueError` for an unknown or invalid one."""
         self._settings = producer_settings(config, options)
         self._counters = ProducerCounters()
         try:
             self._begin()
         except CannotConnect as error:
-            raise error.with_traceback(None) from None  # our frames say nothing to the caller
+            # Drop the traceback, because the client's internal frames don't help the caller.
+            raise error.with_traceback(None) from None
 
     def _begin(self) -> None:
-        """The rest of the constructor."""
+        """Initialise the subclass. The constructor calls this after it has parsed the settings."""
         raise NotImplementedError
 
     def _active_sender(self) -> Sender | None:
-        """The sender, while the producer runs in this process."""
+        """Return the sender, or None if the producer is not running in this process."""
         raise NotImplementedError
 
     def metrics(self) -> Metrics:

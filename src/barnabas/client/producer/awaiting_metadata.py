@@ -39,7 +39,11 @@ class AwaitingMetadata:
         refuse: Callable[[Delivery, str, Exception], None],
         counters: ProducerCounters,
     ) -> None:
-        """`failed` is called with each error that occurs here; `refuse` fails one record."""
+        """Create an empty store of waiting records.
+
+        `failed` is called with every error that occurs here, so that an open transaction fails too.
+        `refuse` fails the delivery of one record.
+        """
         self._records = records
         self._failed = failed
         self._refuse = refuse
@@ -47,11 +51,11 @@ class AwaitingMetadata:
         self._places: dict[str, tuple[ProducerBatch, list[PendingRecord]]] = {}
 
     def places(self) -> list[ProducerBatch]:
-        """What stands for each topic's records."""
+        """Return the placeholder batch of each topic that has waiting records."""
         return [place for place, _ in self._places.values()]
 
     def park(self, topic: str, record: PendingRecord) -> bool:
-        """Keep a record; whether it is the first of its topic."""
+        """Keep a record until its topic is known. Returns whether it is the topic's first."""
         found = self._places.get(topic)
         first = found is None
         if found is None:
@@ -62,7 +66,10 @@ class AwaitingMetadata:
         return first
 
     def release(self, topic: str, now: int) -> bool:
-        """The topic is known: its records go where they belong. Whether there were any."""
+        """Move a topic's waiting records into batches, after its metadata has arrived.
+
+        Returns whether any records were waiting.
+        """
         place, parked = self._places.pop(topic, (None, []))
         for record in parked:
             self._records.buffered_bytes -= _size(record)
@@ -75,7 +82,7 @@ class AwaitingMetadata:
         return place is not None
 
     def place(self, topic: str, record: PendingRecord, now: int, own_time: bool) -> None:
-        """A record of a known topic goes to its batch. Raises as `Accumulator.append`."""
+        """Append a record of a known topic to a batch. Raises what `Accumulator.append` raises."""
         delivery, partition, key, value, stamp, headers = record
         try:
             self._records.append(
@@ -97,7 +104,7 @@ class AwaitingMetadata:
         return place
 
     def fail_all(self, error: Exception) -> None:
-        """Nothing can be sent any more."""
+        """Fail the waiting records of all topics with `error`."""
         for topic in list(self._places):
             self.fail(topic, error)
 

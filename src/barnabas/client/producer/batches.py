@@ -13,20 +13,20 @@ from barnabas.records.kernels.sending import Content
 
 
 class BatchState(Enum):
-    """Where a batch stands."""
+    """The delivery state of a batch. `core.py` describes the transitions."""
 
     OPEN = 0
-    """Takes records."""
+    """The batch accepts records."""
     READY = 1
-    """Closed, without a sequence yet."""
+    """The batch is closed, and gets its sequence number when it is sent."""
     IN_FLIGHT = 2
-    """In a request that has no answer yet."""
+    """The batch is in a request that has no response yet."""
     WAITING = 3
-    """Was sent, failed in a way that allows another attempt; keeps its sequence."""
+    """An attempt failed, and the batch waits for a retry. It keeps its sequence number."""
     DONE = 4
-    """Acknowledged or given up."""
+    """The batch was acknowledged, or has failed permanently."""
     CUT = 5
-    """Was too large for the node: its parts travel in its place."""
+    """The broker found the batch too large. It was split, and its parts are sent instead."""
 
 
 class Identity(NamedTuple):
@@ -40,10 +40,11 @@ NO_IDENTITY: Final = Identity(-1, -1)
 
 
 class ProducerBatch:
-    """Records for one partition that travel together.
+    """Records for one partition that are sent together, and the state of their delivery.
 
-    Once it carries a sequence its bytes never change: a node that already has them recognises the
-    repetition (KIP-98). `maybe_written` is set when an attempt ended without a definite answer.
+    A retry sends the same bytes with the same sequence number, so that a broker that already has
+    the batch recognises the duplicate (KIP-98). `maybe_written` is set when an attempt ended
+    without showing whether the broker appended the batch.
     """
 
     __slots__ = (
@@ -77,11 +78,11 @@ class ProducerBatch:
         self.partition = partition
         self.content = Content(HEADER_SIZE)
         self.encoded = b""
-        """The records, once they were taken from `content`."""
+        """The encoded, uncompressed records, after they were taken from `content`."""
         self.packed: bytes | None = None
-        """All of that, compressed ahead of `stamp`."""
+        """The compressed records, if another thread compressed them before `stamp` was called."""
         self.packing = False
-        """Another thread is compressing it."""
+        """Whether another thread is compressing the records."""
         self.created_ms = now_ms
         self.deadline_ms = deadline_ms
         self.state = BatchState.OPEN
@@ -96,32 +97,32 @@ class ProducerBatch:
         self.last_error: Exception | None = None
         """Why the last attempt failed."""
         self.result_checked = False
-        """The application has checked the result of one of its records."""
+        """Whether the application has checked the result of one of the records."""
         self.listeners: list[Callable[[ProducerBatch], None]] = []
         self.parts: Sequence[ProducerBatch] = ()
-        """What it was cut into (KIP-126), in order."""
+        """The smaller batches that this one was split into (KIP-126), in order."""
         self.open_parts = 0
         self.whole: ProducerBatch | None = None
-        """What it was cut from."""
+        """The batch that this one was split from, if any."""
 
     @property
     def done(self) -> bool:
-        """Whether it was delivered or has failed."""
+        """Whether the batch was delivered or has failed."""
         return self.state is BatchState.DONE
 
     @property
     def count(self) -> int:
-        """How many records it has."""
+        """The number of records in the batch."""
         return self.content.count
 
     @property
     def size(self) -> int:
-        """A bound of its bytes before compression."""
+        """An upper bound of the batch's size in bytes, before compression."""
         return self.content.size
 
     @property
     def runs(self) -> list[tuple[int, int]]:
-        """The index of the first record and the timestamp of each run of records with one timestamp."""
+        """The timestamps, as (first index, timestamp) for each run of records that share one."""
         return self.content.runs
 
     def _records(self) -> bytes:
@@ -140,12 +141,12 @@ class ProducerBatch:
         return found
 
     def pack(self, codec: Codec, level: int | None) -> Callable[[], bytes]:
-        """Start compressing a closed batch. Returns the work for another thread."""
+        """Mark a closed batch as being compressed, and return the job to run in another thread."""
         records, self.packing = self._records(), True
         return lambda: b"" if self.done else compress(codec, records, level)
 
     def pack_ended(self, packed: bytes | None) -> None:
-        """Store the compressed bytes. With None, `stamp` compresses again."""
+        """Store the result of the job from `pack`. After None, `stamp` does the compression."""
         self.packing = False
         if packed is not None and not self.done:
             self.packed, self.encoded = packed, b""
@@ -159,7 +160,10 @@ class ProducerBatch:
         *,
         transactional: bool = False,
     ) -> None:
-        """Give it a sequence and make its bytes."""
+        """Encode the batch into `data`, with this producer id, epoch and sequence number.
+
+        If the batch is already encoded, only its header is rewritten.
+        """
         self.base_sequence = sequence
         if self.data is not None:
             self.data = restamp_batch(self.data, *identity, sequence)
@@ -179,10 +183,10 @@ class ProducerBatch:
             transactional=transactional,
         )
 
-    # -- a batch that was cut --
+    # -- split batches --
 
     def cut(self, parts: Sequence[ProducerBatch]) -> None:
-        """Replace it with these parts. It is done when they all are."""
+        """Replace the batch with `parts`. It finishes when all of them have finished."""
         self.state = BatchState.CUT
         self.parts, self.open_parts = parts, len(parts)
         self.data = None
@@ -196,7 +200,10 @@ class ProducerBatch:
         return found
 
     def pieces(self, first: int, count: int) -> Iterator[tuple[ProducerBatch, int, int]]:
-        """Where `count` records from `first` on travel: batch, index of the first, and how many."""
+        """Find the `count` records from index `first`, which a split may have moved into parts.
+
+        Yields (batch, index of the first record, count) for each batch that holds some of them.
+        """
         if not self.parts:
             yield self, first, count
             return
@@ -209,7 +216,7 @@ class ProducerBatch:
 
     @property
     def lost(self) -> int:
-        """How many of its records were given up."""
+        """The number of the batch's records that have failed."""
         if self.parts:
             return sum(part.lost for part in self.parts)
         return self.count if self.error is not None else 0
@@ -225,7 +232,7 @@ class ProducerBatch:
         self.finish(failed[0].error if failed else None)
 
     def finish(self, error: Exception | None) -> None:
-        """Mark it done and call its listeners."""
+        """Mark the batch as done, free its bytes and call its listeners. None means success."""
         self.state = BatchState.DONE
         self.error = error
         self.data = None

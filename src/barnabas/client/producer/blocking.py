@@ -1,4 +1,8 @@
-"""`barnabas.sync.Producer`: the producer for threads that block, over the same `Sender`."""
+"""`barnabas.sync.Producer`: the blocking producer.
+
+It uses the same `Sender` as the asyncio producer. An `Engine` (`blocking_engine.py`) runs that
+sender on an event loop in a background thread.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +47,12 @@ from barnabas.wire.errors import KafkaError
 _log = logging.getLogger("barnabas.client.producer")
 _new = object.__new__
 _engines: dict[Engine, AbstractContextManager[object]] = {}
-"""The engines that were not closed, each with a lock that is held while it ends unattended. A forked
-process keeps its copies for good: even to free one would touch what the parent uses."""
+"""The engines of all producers that have not been closed.
+
+Each has a lock, which is held while the engine is flushed at exit or after its producer was
+garbage-collected. A forked process never removes the entries that it inherited, because even
+freeing an engine would touch resources that the parent uses.
+"""
 
 
 @docs_from(api.Producer)
@@ -69,11 +77,11 @@ class Producer(ProducerBase[K, V]):
     """
 
     def _begin(self) -> None:
-        """Raises `CannotConnect`."""
+        """Start the engine and connect. Raises `CannotConnect`."""
         self._closed = False
         self._encoder = self._settings.encoder
         self._headers: Headers = ()
-        """The last ones that were checked."""
+        """The most recently validated headers. Passing the same object again skips the check."""
         self._locks: dict[int, AbstractContextManager[object]] = {}
         self._engine: Engine | None = self._start()
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
@@ -114,12 +122,18 @@ class Producer(ProducerBase[K, V]):
         return None if engine is None else engine.cluster.login_error
 
     def _changing(self) -> AbstractContextManager[object]:
-        """Held while the engine is made or taken away. Each process has its own lock, since a fork may
-        copy a held one; it is reentrant for signal handlers."""
+        """Return the lock to hold while the engine is created or removed.
+
+        Each process has a separate lock, because a fork may copy a lock that is held. The lock is
+        reentrant, so that a signal handler can take it.
+        """
         return self._locks.setdefault(process_id(), RLock())
 
     def _own_engine(self) -> Engine | None:
-        """The engine, unless it came through a fork. Servers that fork in C run no `at_fork` hooks."""
+        """Return the engine, or None if there is none or it was inherited through a fork.
+
+        This compares process ids, because servers that fork in C don't run `at_fork` hooks.
+        """
         engine = self._engine
         return engine if engine is not None and engine.pid == process_id() else None
 
@@ -169,7 +183,8 @@ class Producer(ProducerBase[K, V]):
         kept: Headers = ()
         if headers:
             kept = self._headers
-            if headers is not kept:  # equal ones may have other bytes
+            # Compare by identity, because headers that compare equal may have different bytes.
+            if headers is not kept:
                 kept = self._headers = as_headers(headers)
         name: Any = key
         content: Any = value
@@ -179,7 +194,8 @@ class Producer(ProducerBase[K, V]):
             content = as_content("value", content)
         if name is not None and type(name) is not bytes:
             name = as_content("key", name)
-        delivery = _new(BlockingDelivery)  # a third of the time of `BlockingDelivery(engine)`
+        # Skipping `__init__` takes a third of the time of `BlockingDelivery(engine)`.
+        delivery = _new(BlockingDelivery)
         delivery.batch, delivery.index, delivery._engine = NO_BATCH, 0, engine
         inbox = engine.inbox
         if not inbox.put(delivery, topic, partition, name, content, timestamp_ms, kept, False):
@@ -303,7 +319,11 @@ async def _abort_if_open(sender: Sender) -> None:
 
 
 def _finish(engine: Engine, when: str) -> None:
-    """Deliver what the application has left. Nobody can catch an error, so it fails the program."""
+    """Abort any open transaction and flush, for a producer that the application did not close.
+
+    No caller can catch an error here, so it is logged and makes the process exit with a failure
+    status.
+    """
     try:
         if engine.sender.transactions is not None:
             engine.run(_abort_if_open)
@@ -314,6 +334,7 @@ def _finish(engine: Engine, when: str) -> None:
 
 
 def _dropped(engine: Engine) -> None:
+    """Close the engine of a garbage-collected producer, in a new thread."""
     if engine.pid == process_id() and engine in _engines:
         engine.in_thread(partial(_close_dropped, engine, _engines[engine]))
 
@@ -327,7 +348,7 @@ def _close_dropped(engine: Engine, lock: AbstractContextManager[object]) -> None
 
 
 def _finish_all() -> None:
-    """The process is ending. Producers stay open, for exit handlers that run after this one."""
+    """Flush all producers at exit. They stay open, because later exit handlers may use them."""
     for engine, lock in list(_engines.items()):
         if engine.pid == process_id() and not (engine.in_callback or engine.callbacks.is_current):
             with lock:

@@ -1,7 +1,11 @@
-"""A `Sender` on a loop in a thread of its own, fed by other threads through a queue.
+"""The blocking producer's engine: a `Sender` on an event loop in a background thread.
 
-Only that thread touches the sender's state, so that Ctrl-C in a caller can't leave it half-changed,
-and callers need no lock. It takes the records in runs, and is not woken for each of them.
+The application's threads never touch the sender's state. They append items (records, or calls such
+as `flush`) to a queue, and the engine's thread handles the items in order. Callers therefore need
+no lock, and Ctrl-C in a caller can't leave the state half-changed.
+
+The engine's thread is not woken for every record. It takes many records from the queue at a time,
+and polls the queue while records arrive quickly.
 """
 
 from __future__ import annotations
@@ -40,11 +44,14 @@ from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
 _TURN: Final = 500
-"""Items that are taken from the queue before the loop looks at its sockets again."""
+"""How many queue items are handled before the event loop gets control back."""
 _RUN: Final = 16 if COMPILED else 1
-"""So many records that go straight into open batches count as one item."""
+"""How many records count as one item of `_TURN` if they go straight into open batches."""
 _NAP_MS: Final = 1
-"""While records come faster than this, they are collected at this interval, without a wake-up."""
+"""The interval at which the queue is polled while records arrive quickly.
+
+Callers don't have to wake the engine's thread during that time.
+"""
 
 
 class BlockingDelivery(Delivery):
@@ -58,7 +65,10 @@ class BlockingDelivery(Delivery):
 
     __slots__ = ("_called", "_engine")
     _called: Latch
-    """Set when its last callback has run. Unset until there is one, which keeps `send` fast."""
+    """A latch that is set when the last callback has run.
+
+    The attribute doesn't exist until a callback is added, which keeps `send` fast.
+    """
 
     def __init__(self, engine: Engine) -> None:
         super().__init__(NO_BATCH, 0)
@@ -77,25 +87,30 @@ class BlockingDelivery(Delivery):
         return True
 
     def exception(self, timeout: float | None = None) -> Exception | None:
-        """Wait, then return the delivery error or None. Raises `TimeoutError` after `timeout`
-        seconds."""
+        """Wait, then return the delivery error or None.
+
+        Raises `TimeoutError` after `timeout` seconds.
+        """
         if not self.wait(timeout):
             raise TimeoutError(f"the record is still on its way after {timeout:g} s")
         return super().exception()
 
     def result(self, timeout: float | None = None) -> RecordMetadata:
-        """Wait, then return the metadata or raise the delivery error. Raises `TimeoutError` after
-        `timeout` seconds."""
+        """Wait, then return the record's metadata or raise the delivery error.
+
+        Raises `TimeoutError` after `timeout` seconds.
+        """
         self.exception(timeout)
         return super().result()
 
     def add_done_callback(self, callback: Callable[[Self], object]) -> None:
         """Call `callback` with this delivery when it is done.
 
-        A producer's callbacks run one after the other in a thread of their own, without an event
-        loop. They may block, and use the producer. `flush` and `close` wait for them, and their
-        exceptions are logged. `result` waits for this delivery's too, unless a callback blocks for
-        half a second.
+        A producer's callbacks run one after the other in a separate thread, which has no event
+        loop. They may block, and may use the producer. Their exceptions are logged.
+
+        `flush` and `close` wait for the callbacks. `result` waits for the callbacks of this
+        delivery, but stops waiting if any callback blocks for half a second.
         """
         super().add_done_callback(callback)
 
@@ -104,8 +119,10 @@ class BlockingDelivery(Delivery):
         return self._engine.scheduled(call, self._called)
 
     def watch(self, callback: Callable[[Delivery], object], *, heard: bool) -> None:
-        """Like `add_done_callback` for `callback`. With `heard=False`, `flush` still raises a
-        failure."""
+        """Call `callback` on the producer's event loop when the delivery is done.
+
+        With `heard=False` the result does not count as checked, so `flush` still raises a failure.
+        """
         self._engine.put(_Watch(self, callback, heard))
 
 
@@ -120,15 +137,20 @@ class BlockingDeliveries(Deliveries):
 
     __slots__ = ("_called", "_engine")
     _called: Latch
-    """Set when its last callback has run. Unset until there is one, which keeps `send` fast."""
+    """A latch that is set when the last callback has run.
+
+    The attribute doesn't exist until a callback is added, which keeps sending fast.
+    """
 
     def __init__(self, engine: Engine) -> None:
         super().__init__()
         self._engine = engine
 
     def result(self, timeout: float | None = None) -> Sequence[RecordRange]:
-        """Wait, then return the records' offsets or raise the first delivery error. Raises
-        `TimeoutError` after `timeout` seconds."""
+        """Wait, then return the records' offsets or raise the first delivery error.
+
+        Raises `TimeoutError` after `timeout` seconds.
+        """
         if not self.done():
             self._engine.check_caller()
             if not self._engine.wait(self.pieces, timeout):
@@ -148,7 +170,10 @@ class BlockingDeliveries(Deliveries):
 SendRecord: TypeAlias = tuple[
     BlockingDelivery, str, int | None, bytes | None, bytes | None, int | None, Headers, int
 ]
-"""Queue item: one call of `send`, as `Inbox.put` makes it. A named tuple takes five times as long."""
+"""Queue item: one call of `send`, as `Inbox.put` builds it.
+
+It is a plain tuple, because a named tuple takes five times as long to create.
+"""
 
 
 class SendRecords(NamedTuple):
@@ -187,21 +212,22 @@ Item: TypeAlias = SendRecord | SendRecords | _Watch | RunCall | AwaitCapacity
 
 
 class Engine:
-    """The thread, the loop, the cluster and the sender of one blocking producer."""
+    """Owns the thread, the event loop, the `Cluster` and the `Sender` of one blocking producer."""
 
     def __init__(self, settings: ProducerSettings, counters: ProducerCounters) -> None:
-        """Start, and connect to one of the bootstrap addresses. Raises `CannotConnect`."""
+        """Start the thread and connect to a bootstrap server. Raises `CannotConnect`."""
         self._settings, self._counters = settings, counters
         self._queue: deque[Item] = deque()
         self.awake = self.stopped = False
-        """Unless it is awake and not stopped, `wake` must follow a record."""
+        """After queuing a record, a caller must call `wake` unless `awake and not stopped`."""
         self._tasks: set[asyncio.Task[None]] = set()
         self.callbacks = Callbacks()
         self.pid = process_id()
-        """In any other process this is a forked copy, without the thread."""
+        """The process that runs the thread. A forked copy of the engine has no thread."""
         self.marker = fork_marker()
         self.exiting = False
-        """The program is ending and nothing will flush later: each call delivers its own records."""
+        """Whether the program is exiting. No flush will follow, so each send flushes its records.
+        """
         self._thread = LoopThread(
             "barnabas-producer", lambda: ClientError("the producer is closed")
         )
@@ -225,7 +251,7 @@ class Engine:
         self._spawn(self._feed())
 
     def stop(self) -> None:
-        """Disconnect, and end the thread. What is not delivered yet fails."""
+        """Disconnect and end the thread. Records that are not yet delivered fail."""
         if self.pid == process_id():
             try:
                 self._thread.call(self._stop())
@@ -233,13 +259,13 @@ class Engine:
                 self._thread.stop()
 
     def in_thread(self, work: Callable[[], object]) -> None:
-        """Run `work` in a new thread. It takes no lock and never waits, so a finalizer may call it."""
+        """Run `work` in a new thread. A finalizer may call this: it takes no lock and never waits."""
 
         def start() -> None:
-            with suppress(RuntimeError):  # the interpreter is ending
+            with suppress(RuntimeError):  # the interpreter is shutting down
                 Thread(target=work, name="barnabas-producer-close", daemon=True).start()
 
-        with suppress(RuntimeError):  # it has stopped
+        with suppress(RuntimeError):  # the event loop has stopped
             self._thread.soon(start)
 
     async def _stop(self) -> None:
@@ -257,19 +283,19 @@ class Engine:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # -- callers' threads --
+    # -- called from the application's threads --
 
     def put(self, item: Item) -> None:
-        """Queue something to do. Raises `ClientError` in a forked process.
+        """Queue an item for the engine's thread. If the producer is closed, the item fails.
 
-        Once the producer is closed it fails at once.
+        Raises `ClientError` in a forked process.
         """
         self._check_process()
         self._queue.append(item)
         self.wake()
 
     def scheduled(self, call: Callable[[object], None], called: Latch) -> Callable[[object], None]:
-        """A listener that passes `call` to the thread of callbacks, which then sets `called`."""
+        """Wrap `call` in a listener that runs it in the callback thread and then sets `called`."""
         self._check_process()
         self.callbacks.prepare(0 if self.in_callback else self._settings.producer.max_block_ms)
 
@@ -282,16 +308,18 @@ class Engine:
         return lambda result: self.callbacks.put(partial(run, result))
 
     def wake(self) -> None:
-        """Have the loop look at the queue."""
-        if self.stopped:  # checked after the append, so that one side always clears the queue
+        """Wake the engine's thread to process the queue. If it has stopped, fail the queued items."""
+        # Callers check `stopped` after they append, and `_stop` sets it before it clears the queue.
+        # One of the two therefore always sees the item.
+        if self.stopped:
             self._fail_queued()
             return
         try:
             self.awake = True
             self._thread.soon(self._on_change.set)
-        except RuntimeError:  # closed meanwhile
+        except RuntimeError:  # the event loop has closed meanwhile
             self._fail_queued()
-        except BaseException:  # Ctrl-C: the next one wakes the loop
+        except BaseException:  # after Ctrl-C, the next caller must wake the thread
             self.awake = False
             raise
 
@@ -301,12 +329,14 @@ class Engine:
 
     @property
     def in_callback(self) -> bool:
-        """Whether the caller is on the producer's loop, as a logging handler may be."""
+        """Whether the caller runs in the engine's thread, as a logging handler may."""
         return self._thread.is_current
 
     def wait_for_capacity(self, timeout_ms: int) -> None:
-        """Wait for buffer memory. Raises `BufferFull` after the timeout, or at once on the
-        producer's thread, which would deadlock."""
+        """Wait for buffer memory. Raises `BufferFull` after the timeout.
+
+        In the engine's thread it raises immediately, because waiting there would deadlock.
+        """
         latch = Latch()
         if not self._thread.is_current:
             self.put(AwaitCapacity(latch))
@@ -315,24 +345,29 @@ class Engine:
         raise BufferFull(f"buffer.memory was used up for {timeout_ms / 1000:g} s")
 
     def check_caller(self) -> None:
-        """Raises `RuntimeError` in a callback: the producer's own thread would wait for itself."""
+        """Raise `RuntimeError` in the engine's thread, where a blocking call would deadlock."""
         if self._thread.is_current:
             raise RuntimeError("a callback of the producer must not wait for the producer")
 
     def run(self, begin: Callable[[Sender], Coroutine[Any, Any, None]]) -> None:
-        """Run a call after everything that is already queued. Wait for it, and for the callbacks
-        that are due then."""
+        """Run the coroutine `begin(sender)` after all items that are already queued.
+
+        Waits for it to finish, and then for the callbacks that are due.
+        """
         self.check_caller()
         latch = Latch()
         self.put(RunCall(begin, latch))
         try:
             latch.wait()
         finally:
-            if latch.is_set:  # not after Ctrl-C
+            if latch.is_set:  # not set if Ctrl-C interrupted the wait
                 self.callbacks.wait()
 
     def flush(self) -> None:
-        """As `Sender.flush`. Callbacks may look at failures, so they run before any is raised."""
+        """Like `Sender.flush`, but callbacks run before any failure is raised.
+
+        A callback may check a failed result, and that failure must then not be raised.
+        """
         if self.callbacks.is_used:
             self.run(Sender.quiesce)
             self.run(Sender.raise_unchecked)
@@ -340,26 +375,25 @@ class Engine:
             self.run(Sender.flush)
 
     def wait(self, pieces: Sequence[Piece], timeout: float | None) -> bool:
-        """Wait for up to `timeout` seconds until all pieces are done, and return whether they
-        are."""
+        """Wait up to `timeout` seconds for the batches of `pieces`. Returns whether all are done."""
         self._check_process()
         try:
             self._thread.call(all_settled(batch for batch, _, _ in pieces), timeout)
         except TimeoutError:
             return False
-        except ClientError:  # it was closed meanwhile
+        except ClientError:  # the producer was closed meanwhile
             if not all(batch.done for batch, _, _ in pieces):
                 raise
         return True
 
     def partitions(self, topic: str) -> int:
-        """How many partitions a topic has. Raises `KafkaError`, `ClientError`."""
+        """Return a topic's number of partitions. Raises `KafkaError` or `ClientError`."""
         return self._thread.call(self.sender.prepare(topic))
 
-    # -- the loop's thread --
+    # -- run in the engine's thread --
 
     async def _feed(self) -> None:
-        """Move what is queued to the sender, in order, as far as its memory allows."""
+        """Pass queued items to the sender, in order, waiting for buffer memory when necessary."""
         clock, last_ms = self._ports.clock, 0
         may_nap = self._settings.producer.linger_ms > _NAP_MS
         while True:
@@ -380,7 +414,11 @@ class Engine:
             last_ms = now if records else 0
 
     async def _empty_queue(self) -> bool:
-        """Returns whether the last item was a record: behind any other, a caller may be waiting."""
+        """Handle all queued items, and return whether the last one was a record.
+
+        After any other item a caller may be blocked, so `_feed` must not delay its next item by
+        polling.
+        """
         queue, count, record = self._queue, 0, False
         while queue:
             record = type(queue[0]) is tuple
@@ -404,7 +442,7 @@ class Engine:
     def _move_run(self, most: int) -> int:
         try:
             return self.sender.take_from(self.inbox, most)
-        except Exception:  # the record is still in front, and fails alone in `_handle`
+        except Exception:  # the record stays first in the queue, and `_handle` fails it alone
             return 0
 
     async def _handle(self, item: Item) -> None:
@@ -419,13 +457,13 @@ class Engine:
             item.latch.set()
         elif isinstance(item, RunCall):
             self._spawn(self._work(item))
-            await self._ports.clock.sleep(0)  # it begins before more is taken
+            await self._ports.clock.sleep(0)  # let the call start before the next item is taken
         else:
             while not self._move(item):
                 await self.sender.room()
 
     def _move(self, item: SendRecord) -> bool:
-        """Hand a record to the sender; False when there is no memory."""
+        """Pass a record to the sender. Returns False if buffer memory is full."""
         delivery, topic, partition, key, value, timestamp, headers, size = item
         try:
             taken = self.sender.try_send(
@@ -458,7 +496,7 @@ class Engine:
             item.latch.set(error)
 
     def _fail_queued(self) -> None:
-        """Fail the queued items after the loop has stopped. For any thread."""
+        """Fail the queued items after the event loop has stopped. Any thread may call this."""
         error = ClientError("the producer was closed before this was delivered")
         while True:
             try:

@@ -1,7 +1,7 @@
-"""Runs the blocking producer's callbacks in a thread of their own, one after the other.
+"""Runs the blocking producer's callbacks in a separate thread, one after the other.
 
-That thread has no event loop, which Django's ORM requires, and a callback that blocks delays only the
-callbacks behind it.
+That thread has no event loop, because Django's ORM refuses to run in a thread that has one. A
+callback that blocks delays later callbacks, but not the producer.
 """
 
 from __future__ import annotations
@@ -18,13 +18,23 @@ from barnabas.host.clock import monotonic_ms
 
 _log = logging.getLogger("barnabas.client.producer")
 MAX_BACKLOG: Final = 100_000
-"""Beyond this many due callbacks, new ones wait: each keeps its record's batch in memory."""
+"""If more callbacks than this are waiting to run, adding another one blocks.
+
+The limit is needed because each callback keeps its record's batch in memory.
+"""
 _STUCK_MS: Final = 500
-"""A callback that takes longer may be waiting for the thread that waits for it."""
+"""`wait_for` stops waiting if one callback runs for this long.
+
+That callback may itself be waiting for the thread that called `wait_for`.
+"""
 
 
 class Callbacks:
-    """The thread begins with `prepare`. Before that and after `close`, the caller runs a callback."""
+    """A queue of callbacks, and the thread that runs them.
+
+    The first `prepare` starts the thread. Before that, and after `close`, `put` runs a callback in
+    the caller's thread.
+    """
 
     def __init__(self) -> None:
         self._due: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
@@ -32,11 +42,11 @@ class Callbacks:
         self._lock = RLock()
         self._closed = False
         self._begun, self._stuck = 0, -1
-        """How many callbacks have begun, and that number when one was last found stuck."""
+        """`_begun` counts the callbacks started. `_stuck` is its value when one was last stuck."""
 
     @property
     def is_current(self) -> bool:
-        """Whether the caller is a callback."""
+        """Whether the caller runs in the callback thread."""
         return self._thread is current_thread()
 
     @property
@@ -45,9 +55,13 @@ class Callbacks:
         return self._thread is not None
 
     def prepare(self, timeout_ms: int) -> None:
-        """A callback is being added. Waits up to `timeout_ms` if too many are due."""
+        """Start the thread if necessary, before a callback is added.
+
+        If the backlog exceeds `MAX_BACKLOG`, this waits up to `timeout_ms` for it to be processed.
+        """
         if self._thread is None:
-            with self._lock, suppress(RuntimeError):  # an interpreter that is ending starts none
+            # Starting a thread raises `RuntimeError` while the interpreter shuts down.
+            with self._lock, suppress(RuntimeError):
                 if self._thread is None and not self._closed:
                     thread = Thread(target=self._serve, name="barnabas-callbacks", daemon=True)
                     thread.start()
@@ -56,7 +70,7 @@ class Callbacks:
             self.wait(timeout_ms / 1000)
 
     def put(self, callback: Callable[[], object]) -> None:
-        """Run `callback` after those before it. For any thread."""
+        """Queue `callback` to run after the earlier ones. Any thread may call this."""
         with self._lock:
             if self._thread is not None and not self._closed:
                 self._due.put(callback)
@@ -64,7 +78,7 @@ class Callbacks:
         _run(callback)
 
     def wait(self, timeout_s: float | None = None) -> None:
-        """Wait for the callbacks that are due now, unless the caller is one of them."""
+        """Wait for the callbacks that are queued so far. In the callback thread, do nothing."""
         if self._thread is not None and not self.is_current:
             self.put((latch := Latch()).set)
             latch.wait(timeout_s)
@@ -81,7 +95,7 @@ class Callbacks:
                 self._stuck = begun
 
     def close(self) -> None:
-        """Run what is due, and end the thread."""
+        """Run the queued callbacks, and end the thread."""
         with self._lock:
             self._closed = True
             self._due.put(None)
@@ -92,7 +106,7 @@ class Callbacks:
         while (callback := self._due.get()) is not None:
             self._begun += 1
             _run(callback)
-            del callback  # or it would keep its producer alive
+            del callback  # otherwise the variable would keep the producer alive
 
 
 def _run(callback: Callable[[], object]) -> None:

@@ -1,4 +1,4 @@
-"""Produce requests made of batches, their answers taken apart, and the id to send them under."""
+"""Builds Produce requests, matches their responses to batches, and requests producer ids."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def produce_request(
     timeout_ms: int,
     transactional_id: str | None = None,
 ) -> ProduceRequest:
-    """The request that carries `batches`, one per partition."""
+    """Build the Produce request for `batches`, which has at most one batch per partition."""
     topics: dict[str, TopicProduceData] = {}
     for batch in batches:
         data = topics.get(batch.topic)
@@ -48,7 +48,7 @@ def produce_request(
 def outcomes(
     batches: Sequence[ProducerBatch], response: ProduceResponse, metadata: MetadataCache
 ) -> Iterator[tuple[ProducerBatch, PartitionProduceResponse | None]]:
-    """Each batch's result in the response; None if it is missing."""
+    """Yield each batch with its entry in the response, or with None if it has no entry."""
     answers = {
         (topic.name or metadata.names.get(topic.topic_id, ""), entry.index): entry
         for topic in response.responses
@@ -59,14 +59,20 @@ def outcomes(
 
 
 def identity_in(response: InitProducerIdResponse) -> Identity:
-    """The producer id and epoch of a response without an error. Raises `ClientError`."""
+    """Return the producer id and epoch of a successful response.
+
+    Raises `ClientError` if either is negative.
+    """
     if min(response.producer_id, response.producer_epoch) < 0:
         raise ClientError("the node gave a negative producer id or epoch")
     return Identity(response.producer_id, response.producer_epoch)
 
 
 async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
-    """A producer id without transactions. Raises `KafkaError`, `ClientError` when time is up."""
+    """Request a producer id for a producer without transactions, retrying for `timeout_ms`.
+
+    Raises `KafkaError` or `ClientError`.
+    """
 
     async def attempt() -> Identity:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)

@@ -1,7 +1,7 @@
-"""Turns columns of Arrow, of numpy and of plain buffers into the lists that the kernels encode.
+"""Converts Arrow, numpy and plain-buffer columns to the lists that the compiled encoder takes.
 
-Neither library is imported: columns are recognized by their attributes. Only one part of a column
-exists as Python objects at a time.
+Columns are recognised by their module and attributes, without importing either library. A column is
+converted one part at a time, so it never exists as Python objects all at once.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ _ARROW_STRINGS: Final = ("binary", "string", "large_binary", "large_string")
 
 
 class _Strings(NamedTuple):
-    """A column of keys or values. `read` makes a new list of those from one index to another."""
+    """A column of keys or values. `read(start, end)` returns that slice as a new list."""
 
     length: int
     read: Callable[[int, int], list[Any]]
     longest: int | None = None
-    """None if the elements are objects, whose types and sizes nobody has checked."""
+    """The size of the longest element. None for Python objects, which are not yet checked."""
     nbytes: int = 0
 
 
 class ColumnRows:
-    """The records of one `send_columns`. `timestamps` is a column, or one number for all.
+    """The records of one `send_columns` call. `timestamps` is a column, or one number for all.
 
-    Checks all records. Raises `TypeError`, `ValueError`, `RecordTooLarge`.
+    The constructor validates all records. It raises `TypeError`, `ValueError` or `RecordTooLarge`.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class ColumnRows:
                 check_size(rows.largest, max_request_size)
 
     def parts(self) -> Iterator[Rows]:
-        """The records in order, about `CHUNK_BYTES` at a time."""
+        """Yield the records in order, about `CHUNK_BYTES` at a time."""
         count, keys, times, headers = self._values.length, self._keys, self._times, self._headers
         step = max(1, min(CHUNK_RECORDS, CHUNK_BYTES * count // (self._nbytes + 1)))
         for start in range(0, count, step):
@@ -110,7 +110,7 @@ def _known(column: object) -> Any:
 
 
 def _headers(rows: Any) -> HeaderColumn:
-    """From a list, or from Arrow's column as `Batch.to_arrow` makes it."""
+    """Read headers from a list, or from an Arrow column in the format of `Batch.to_arrow`."""
     if _library(rows) == "pyarrow":
         rows = [
             tuple((each["name"], each["value"]) for each in row or ()) for row in rows.to_pylist()
@@ -154,6 +154,7 @@ def _strings(name: str, column: Any) -> _Strings:
 
 
 def _between(column: Column) -> _Strings:
+    """Validate the offsets of a `Column`, and wrap it as `_Strings`."""
     data, offsets = memoryview(column.data).cast("B"), memoryview(column.offsets)
     if offsets.format not in ("i", "l", "q", "I", "L", "Q") or offsets.ndim != 1:
         raise TypeError("offsets: expected a buffer of 32- or 64-bit integers")

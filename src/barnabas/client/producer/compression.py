@@ -11,11 +11,17 @@ from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.ports import Clock, Executor
 
 PACKED_BYTES: Final = 32 * 1024
-"""Compressing a smaller batch is faster than passing it to a thread."""
+"""The smallest batch that is compressed in a thread.
+
+Compressing a smaller batch is faster than passing it to a thread.
+"""
 
 
 class BackgroundCompression:
-    """Runs the compression jobs. `ended` is called once per loop iteration in which some finished."""
+    """Runs compression jobs in the executor's threads.
+
+    `ended` is called once for each iteration of the event loop in which any job finished.
+    """
 
     def __init__(
         self, executor: Executor, clock: Clock, config: ProducerConfig, ended: Callable[[], None]
@@ -27,8 +33,10 @@ class BackgroundCompression:
         self._notifying = False
 
     def begin(self, closed: list[ProducerBatch]) -> None:
-        """Start compressing these closed batches. If no thread is available they stay as they
-        are."""
+        """Start compressing the large ones among these closed batches.
+
+        If no thread is available, a batch is compressed later, when it is sent.
+        """
         codec, level = self._config.compression, self._config.compression_level
         for batch in closed:
             if (

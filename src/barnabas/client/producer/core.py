@@ -1,17 +1,40 @@
-"""The producer without sockets and clocks: which batches go where, when, and in which order.
+"""The producer's state machine: which batches are sent, to which node, and in which order.
 
-Rules (KIP-98, KIP-480 and the behaviour of Kafka's own producer):
+It uses no socket and no clock. The rules follow KIP-98, KIP-480 and Kafka's own producer. A batch
+(`ProducerBatch.state`) moves as follows:
 
-* One batch per partition and request; at most `max_in_flight` requests per node.
-* Each partition's batches carry consecutive sequences of one producer id, and are acknowledged in
-  that order. After a failed attempt the partition sends one batch at a time, oldest first, until
-  nothing waits for a repetition.
-* A batch that may have been written never changes its sequence: it is repeated unchanged or given
-  up, never sent under a new sequence, because that would store it twice.
-* A hole in the sequences (a batch that was given up or refused) makes the partition start over with
-  the next epoch of the producer id (KIP-360), once nothing of the old one is in flight.
-* A batch of several records that is too large for the node is cut (KIP-126): the parts take its place
-  and its sequences, and cost no attempt. One record that is too large is given up.
+| from       event                                             to
+| OPEN       it is full, has lingered, or is flushed           READY
+| READY      `drain` sends it, with the next sequence number   IN_FLIGHT
+| IN_FLIGHT  the broker acknowledges it                        DONE
+| IN_FLIGHT  a retriable error, a sequence error, no response  WAITING
+| IN_FLIGHT  any other error, or no retries or time are left   DONE, failed
+| IN_FLIGHT  it is too large, and has several records          CUT; its parts are WAITING
+| WAITING    its backoff is over, and `drain` sends it again   IN_FLIGHT
+| WAITING    the sequences restart, and it is in no log        READY
+
+A batch that is not in flight also fails when `delivery.timeout.ms` has passed.
+
+Ordering. A request has at most one batch per partition, and a node has at most `max_in_flight`
+requests. With idempotence, a partition's batches have consecutive sequence numbers under one
+producer id and epoch, and the broker appends them only in that order. After a failed attempt the
+partition sends one batch at a time, oldest first, until no batch waits for a retry.
+
+Unknown outcomes. After a timeout, a lost connection or an error in `_MAYBE_WRITTEN`, the batch may
+or may not be in the log, and `maybe_written` is set. Such a batch is retried with the same sequence
+number, so that the broker can recognise a duplicate, or it fails. It never gets a new sequence
+number, because it could then be stored twice. If it fails, `DeliveryFailed.maybe_written` reports
+the doubt to the application.
+
+Gaps. A batch that fails leaves a gap in the sequence numbers, and the broker refuses the batches
+after the gap. The partition then restarts at sequence 0 with a newer epoch (KIP-360), once nothing
+of the old epoch is in flight. Batches that are known to be in no log are renumbered, and those that
+may be written fail (see `_settle`). A transactional producer can't bump its epoch locally, so a gap
+fails its transaction.
+
+Splitting. A batch that is too large for the broker is split (KIP-126). The parts take over its
+position in the queue and its sequence numbers, and the split does not count as an attempt. A single
+record that is too large fails.
 """
 
 from __future__ import annotations
@@ -50,19 +73,33 @@ _MAYBE_WRITTEN: Final = frozenset(
         ErrorCode.KAFKA_STORAGE_ERROR,
     }
 )
-"""Errors after which the batch may still be in the log. A deposed leader returns
-NOT_LEADER_OR_FOLLOWER even for a batch that it appended and its successor may have."""
+"""Errors after which the batch may be in the log nevertheless.
+
+A deposed leader returns NOT_LEADER_OR_FOLLOWER even for a batch that it appended, and the new
+leader may have replicated that batch.
+"""
 
 _TOO_LARGE: Final = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
-"""For the topic's max.message.bytes, or its segment.bytes."""
+"""Errors for a batch that exceeds the topic's max.message.bytes or segment.bytes."""
 _INVALID_BATCH: Final = frozenset(
     {ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE}
 )
-"""Errors about a batch's content: no other node has appended it or the batches after it."""
+"""Errors about a batch's content. Any other broker would have refused the batch too.
+
+Neither that batch nor the batches after it in the sequence can therefore be in a log.
+"""
 
 
 class _Queue:
-    """One partition's batches: `sent` in sequence order, then `fresh` ones without sequence."""
+    """The unfinished batches of one partition, and the state of its sequence numbers.
+
+    `sent` has the batches that are in flight or wait for a retry, in sequence order. `fresh` has
+    the later batches, which get their sequence numbers when they are sent.
+
+    `start_over` means that the sequences must restart at 0 before the next fresh batch is sent.
+    `identity` is the producer id and epoch of the current sequences, and `generation` is the value
+    that `ProducerCore._generation` had when they started.
+    """
 
     __slots__ = (
         "fresh",
@@ -85,23 +122,28 @@ class _Queue:
         self.generation = 0
         self.identity = NO_IDENTITY
         self.next_sequence = -1
-        #: The node knows the producer id: out of order sequences are refused from then on.
+        #: Whether the broker has acknowledged a batch of the current sequences. From then on it
+        #: knows the producer id, and refuses batches that are out of order.
         self.proven = False
-        #: The batch before the oldest one is in no log, so that this one can't be either.
+        #: Whether the batch before `sent[0]` was refused for its content. That batch is in no log,
+        #: so `sent[0]` can't be in one either.
         self.refused = False
         self.start_over = start_over
-        #: The topic was created again, without this partition.
+        #: Whether the topic was recreated without this partition.
         self.orphaned = False
-        #: A batch was acknowledged before an older one, since `sent` was last empty.
+        #: Whether a batch was acknowledged before an older one since `sent` was last empty.
         self.overtaken = False
 
 
 class ProducerCore:
-    """State of a producer. `now` is monotonic milliseconds; `below(n)` draws from [0, n).
+    """The state of a producer: its queues of batches, its producer id and its requests in flight.
 
-    The shell appends to `records`, calls `drain` for what to send, and reports each result
-    by `acknowledged` or `failed`. It looks at `wants_identity` and `stale_topics` after each call.
-    `settled` is called for each finished batch.
+    The sender appends records to `records`, calls `drain` for the batches to send, and reports each
+    result with `acknowledged` or `failed`. After each call it checks `wants_identity` and
+    `stale_topics`, through which the core requests a producer id and fresh metadata.
+
+    `settled` is called with each finished batch. `below(n)` returns a random integer in [0, n).
+    `now` is always monotonic time in milliseconds.
     """
 
     def __init__(
@@ -136,7 +178,7 @@ class ProducerCore:
         self._active[name] = queue
 
     def _waiting(self, topic: str, partitions: Sequence[int]) -> Sequence[int]:
-        """How many batches wait for each of these partitions."""
+        """Return the number of unfinished batches of each of these partitions."""
         queues = self._active
         found: list[int] = []
         for partition in partitions:
@@ -145,11 +187,11 @@ class ProducerCore:
         return found
 
     def close_batches(self) -> None:
-        """Whatever is gathered goes out now, without lingering."""
+        """Close all open batches, so that they are sent without waiting for `linger.ms`."""
         self.records.close_all()
 
     def close_lingered(self, now: int) -> None:
-        """Close the batches that `drain` would close, so that they can be compressed before."""
+        """Close the batches that `drain` would close, so that their compression can start first."""
         for queue in self._active.values():
             if queue.fresh and queue.in_flight == len(queue.sent):
                 head = queue.fresh[0]
@@ -160,15 +202,14 @@ class ProducerCore:
         return now >= batch.created_ms + self._config.linger_ms or self.records.full
 
     def unfinished(self) -> list[ProducerBatch]:
-        """All unfinished batches, in no particular order. A split batch is given as its
-        original."""
+        """Return the unfinished batches, unordered. The parts of a split batch give the original."""
         return [batch.root for batch in self._queued()]
 
     def _queued(self) -> list[ProducerBatch]:
         return [batch for queue in self._active.values() for batch in (*queue.sent, *queue.fresh)]
 
     def abandon(self, error: Exception) -> None:
-        """Nothing can be delivered any more: give up every batch."""
+        """Fail all batches, including those in flight, because the producer has stopped."""
         self.records.close_all()
         for batch in self._queued():
             self._release(batch, error)
@@ -176,11 +217,11 @@ class ProducerCore:
         self._active.clear()
 
     def has_batches(self, topic: str) -> bool:
-        """Whether records for this topic wait or are in flight."""
+        """Whether any records for this topic are queued or in flight."""
         return any(n[0] == topic and bool(q.sent or q.fresh) for n, q in self._active.items())
 
     def topic_recreated(self, topic: str, partitions: int) -> None:
-        """The topic was recreated, so brokers have none of our sequences for it."""
+        """Handle a topic that was recreated. Its brokers know none of this producer's sequences."""
         for name, queue in list(self._queues.items()):
             if name[0] == topic:
                 queue.proven = False
@@ -189,15 +230,21 @@ class ProducerCore:
                     del self._queues[name]
 
     def cluster_replaced(self) -> None:
-        """Another cluster answers at the same address; it may give our producer id to someone else."""
+        """Drop the producer id, because a different cluster responds at the same address.
+
+        That cluster may assign the same id to another producer.
+        """
         if self._config.enable_idempotence and self._transaction is None:
             self._identity = NO_IDENTITY
             for queue in self._queues.values():
                 queue.start_over = True
 
     def _relocate(self, name: tuple[str, int], queue: _Queue) -> None:
-        """Move the batches of a partition that is gone to partition 0. Those that a key or the caller
-        bound to it fail: anywhere else they would be out of order."""
+        """Move the batches of a partition that no longer exists to partition 0.
+
+        A batch fails instead if a key or the caller chose the partition of any of its records. In
+        another partition those records would be out of order.
+        """
         del self._queues[name], self._active[name]
         for batch in (*queue.sent, *queue.fresh):
             if batch.state is BatchState.OPEN:
@@ -223,7 +270,7 @@ class ProducerCore:
         self.identified(producer_id, epoch)
 
     def drop_unsent(self, error: Exception) -> None:
-        """The transaction is aborted: give up what is not in flight."""
+        """Fail all batches that are not in flight, because the transaction failed or is aborted."""
         self.records.close_all()
         for queue in self._active.values():
             for batch in [*queue.sent, *queue.fresh]:
@@ -234,15 +281,15 @@ class ProducerCore:
     # -- sending --
 
     def identified(self, producer_id: int, epoch: int) -> None:
-        """A node gave us a producer id."""
+        """Adopt a new producer id or epoch. Each partition uses it when its sequences next restart."""
         self._identity = Identity(producer_id, epoch)
         self._generation += 1
         self.wants_identity = False
 
     def drain(self, leader: Callable[[str, int], int], now: int) -> dict[int, list[ProducerBatch]]:
-        """Batches to send now, one list (one request) per node; they count as in flight.
+        """Return the batches to send, as one list (one request) per node, and mark them in flight.
 
-        `leader` names the node of a partition, -1 when unknown.
+        `leader(topic, partition)` returns the leader's node id, or -1 if it is unknown.
         """
         calls: dict[int, list[ProducerBatch]] = {}
         sizes: dict[int, int] = {}
@@ -271,7 +318,7 @@ class ProducerCore:
         return calls
 
     def _in_turn(self) -> list[tuple[tuple[str, int], _Queue]]:
-        """Partitions that have batches, starting at another one each time so that none starves."""
+        """Return the partitions that have batches. The first one rotates, so that none starves."""
         items = [(name, queue) for name, queue in self._active.items() if queue.sent or queue.fresh]
         if len(items) < len(self._active):
             self._active = dict(items)
@@ -281,9 +328,9 @@ class ProducerCore:
         return items[self._turn :] + items[: self._turn]
 
     def _next(self, queue: _Queue, now: int) -> ProducerBatch | None:
-        """The batch of this partition that may go out, if any."""
+        """Return the partition's next batch if it may be sent, and otherwise None."""
         if queue.in_flight < len(queue.sent):
-            # Something waits for a repetition: oldest first, alone.
+            # A batch is waiting for a retry. Retries are sent one at a time, oldest first.
             head = queue.sent[0]
             return head if not queue.in_flight and head.retry_ms <= now else None
         if not queue.fresh:
@@ -302,26 +349,28 @@ class ProducerCore:
         if queue.start_over and not self._renew(queue):
             return None
         if self._config.enable_idempotence and queue.in_flight and not queue.proven:
-            # A broker accepts any first sequence from an unknown producer. If it refused the first
+            # Send one batch at a time until the broker has acknowledged one. A broker accepts any
+            # first sequence number from a producer that it doesn't know. If it refused the first
             # batch and accepted the second, they would be reordered.
             return None
         if queue.overtaken and queue.sent:
-            # A broker remembers five batches. It must still know the oldest, if that is repeated.
+            # A broker remembers only a producer's last five batches. Send no more, so that it still
+            # recognises a retry of the oldest unfinished batch.
             return None
         queue.overtaken = False
         return head
 
     def _renew(self, queue: _Queue) -> bool:
-        """Restart a partition's sequences; False if that must wait.
+        """Restart a partition's sequences at 0. Returns False if that is not possible yet.
 
-        The epoch is bumped locally (KIP-360). A broker is needed only for the first producer id,
-        and when the epochs run out.
+        The epoch is bumped locally (KIP-360). A request to a broker is needed only for the first
+        producer id, and when the epochs run out.
         """
         if queue.sent:
             return False
         if queue.generation == self._generation or self._identity.producer_id < 0:
             if self._transaction is not None:
-                return False  # a hole in the sequences: the transaction has failed
+                return False  # a gap in the sequences means that the transaction has failed
             producer_id, epoch = self._identity
             if producer_id < 0 or epoch >= _LAST_EPOCH:
                 self.wants_identity = True
@@ -335,6 +384,7 @@ class ProducerCore:
         return True
 
     def _take(self, queue: _Queue, batch: ProducerBatch) -> None:
+        """Mark a batch as in flight. A fresh batch gets the next sequence number."""
         if batch.state is BatchState.READY:
             queue.fresh.popleft()
             queue.sent.append(batch)
@@ -357,7 +407,7 @@ class ProducerCore:
         )
 
     def wait_ms(self, now: int) -> int | None:
-        """How long `drain` will have nothing new to do; None: until something else happens."""
+        """Return the time until the next linger, backoff or delivery timeout ends; None if none."""
         moments: list[int] = []
         for queue in self._active.values():
             if queue.sent and queue.in_flight < len(queue.sent):
@@ -375,15 +425,15 @@ class ProducerCore:
 
     @property
     def requests_in_flight(self) -> int:
-        """Requests that have not ended. For any thread."""
+        """The number of Produce requests in flight. Any thread may read it."""
         return sum(self._in_flight.copy().values())
 
     def request_done(self, node: int) -> None:
-        """A request to `node` ended, one way or another; report its batches right after."""
+        """Record that a request to `node` has ended. Report the result of its batches next."""
         self._in_flight[node] -= 1
 
     def acknowledged(self, batch: ProducerBatch, base_offset: int, log_append_time: int) -> None:
-        """The node has the batch. Nothing new if it was given up meanwhile (`abandon`)."""
+        """Finish a batch that the broker has acknowledged, unless `abandon` has failed it already."""
         if batch.done:
             return
         batch.base_offset = base_offset
@@ -399,10 +449,11 @@ class ProducerCore:
     def failed(
         self, batch: ProducerBatch, error: Exception, now: int, *, moved: bool = False
     ) -> None:
-        """An attempt failed: a `KafkaError` is the node's answer, anything else means no answer.
+        """Handle a failed attempt: retry the batch, split it or fail it.
 
-        `moved`: the answer named a leader that was not known yet, so there is no need to wait
-        (KIP-951). Nothing new if the batch was given up meanwhile (`abandon`).
+        A `KafkaError` is the broker's response. Any other error means that there was no response.
+        `moved` means that the response named a new leader, so the retry needs no backoff (KIP-951).
+        A batch that `abandon` has already failed is ignored.
         """
         if batch.done:
             return
@@ -459,7 +510,11 @@ class ProducerCore:
             queue.sent.insert(place + offset, part)
 
     def _sequence_lost(self, queue: _Queue, batch: ProducerBatch, error: Exception) -> None:
-        """The node expected another sequence. Only the oldest batch can be the cause."""
+        """Handle an error that says that the broker expected another sequence number or epoch.
+
+        Only the oldest batch can be the cause, and it makes the sequences restart. A later batch
+        got the error because of an earlier one, so it just waits for a retry.
+        """
         batch.state = BatchState.WAITING
         if queue.sent[0] is not batch:
             return
@@ -473,7 +528,7 @@ class ProducerCore:
             self._give_up(queue, batch, error)
 
     def _expire(self, queue: _Queue, now: int) -> None:
-        """Give up batches that are out of time and not in flight; the oldest are in front."""
+        """Fail the batches whose delivery timeout has passed, oldest first, unless in flight."""
         while queue.sent and queue.sent[0].deadline_ms <= now:
             batch = queue.sent[0]
             if batch.state is BatchState.IN_FLIGHT:
@@ -492,7 +547,7 @@ class ProducerCore:
 
     @staticmethod
     def _undelivered(batch: ProducerBatch, what: str) -> DeliveryFailed:
-        """The error for a failed batch, with the number of attempts and the last error."""
+        """Build the error for a failed batch, with the number of attempts and the last error."""
         attempts = f"{batch.attempts} attempt{'' if batch.attempts == 1 else 's'}"
         last = f"; the last: {batch.last_error}" if batch.last_error is not None else ""
         sure = "; a copy may be in the log" if batch.maybe_written else ""
@@ -506,6 +561,7 @@ class ProducerCore:
         return error
 
     def _give_up(self, queue: _Queue, batch: ProducerBatch, error: Exception) -> None:
+        """Fail a sent batch. With idempotence this leaves a gap, so the sequences must restart."""
         queue.start_over = self._config.enable_idempotence
         self._finish(queue, batch, error)
 
@@ -526,11 +582,14 @@ class ProducerCore:
             self._settled(batch.root)
 
     def _settle(self, queue: _Queue) -> None:
-        """After a gap in the sequences, once nothing is in flight, requeue the batches known to be
-        unwritten.
+        """Prepare the restart of a partition's sequences after a gap, once nothing is in flight.
 
-        If the oldest may be written, it is retried first. The response shows whether there is a gap
-        at all, since the batch given up before it may be in the log.
+        Sent batches that are known to be in no log go back to `fresh` to be renumbered. The others
+        fail.
+
+        If the oldest batch may be written, this does nothing, and the batch is retried unchanged.
+        The failed batch before it may be in the log after all, and the response shows whether there
+        really is a gap.
         """
         if not queue.start_over or queue.in_flight or not queue.sent or queue.sent[0].maybe_written:
             return

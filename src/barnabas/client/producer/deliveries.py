@@ -16,8 +16,11 @@ _log = logging.getLogger("barnabas.client.producer")
 
 
 class RecordMetadata(NamedTuple):
-    """Where a record was written. `offset` is -1 with acks=0. `timestamp` is in ms, and is the
-    broker's if the topic's `message.timestamp.type` is LogAppendTime."""
+    """The position and the timestamp of a delivered record.
+
+    `offset` is -1 with acks=0. `timestamp` is in ms, and is the broker's if the topic's
+    `message.timestamp.type` is LogAppendTime.
+    """
 
     topic: str
     partition: int
@@ -35,7 +38,7 @@ class RecordRange(NamedTuple):
 
 
 NO_BATCH: Final = ProducerBatch("", -1, 0, 0)
-"""Stands for the batch of a record that is in none yet."""
+"""A placeholder for `Delivery.batch` while the record is not in a batch yet."""
 
 
 def wake(future: asyncio.Future[None]) -> None:
@@ -66,14 +69,17 @@ def refused(topic: str, error: Exception) -> ProducerBatch:
 
 
 class _Result:
-    """The methods of a future that `asyncio.wait` needs."""
+    """The base class of both results, with the methods of a future that `asyncio.wait` needs."""
 
     __slots__ = ("_removed",)
     _removed: list[Callable[[Any], object]]
-    """Callbacks. Unset until there is one, which keeps `send` fast."""
+    """The callbacks that `remove_done_callback` has removed.
+
+    The attribute doesn't exist until one is removed, which keeps `send` fast.
+    """
 
     def add_done_callback(self, callback: Callable[[Self], object]) -> None:
-        """Call `callback` with this result when it is done, or at once if it already is.
+        """Call `callback` with this result when it is done, or immediately if it already is.
 
         Exceptions from the callback are logged, so that other callbacks still run.
         """
@@ -87,7 +93,7 @@ class _Result:
         self._when_done(self._scheduled(call))
 
     def _scheduled(self, call: Callable[[object], None]) -> Callable[[object], None]:
-        """What the producer's loop calls to have an application's callback run."""
+        """Return the listener that runs `call`. Blocking results override this to use a thread."""
         return call
 
     def remove_done_callback(self, callback: Callable[[Self], object]) -> None:
@@ -122,7 +128,8 @@ class Delivery(_Result):
     def done(self) -> bool:
         """Whether the record was delivered or has failed."""
         batch = self.batch
-        # What only stood for its batch is done, too; another thread may see that.
+        # A placeholder batch finishes when the record moves to its real batch. Another thread may
+        # have read the placeholder just before that, so check that `self.batch` is unchanged.
         return batch.done and batch is self.batch
 
     def exception(self) -> Exception | None:
@@ -137,8 +144,11 @@ class Delivery(_Result):
         self.batch.result_checked = True
 
     def outcome(self) -> RecordMetadata | Exception:
-        """The metadata or the error, once `done()`. Unlike after `result`, `flush` still raises the
-        error."""
+        """Return the metadata or the error of a record that is `done()`.
+
+        Unlike `result`, this does not mark the result as checked, so `flush` still raises the
+        error.
+        """
         batch, index, _ = self._place()
         if batch.error is not None:
             return record_error(batch.error, index)
@@ -146,7 +156,7 @@ class Delivery(_Result):
         return RecordMetadata(batch.topic, batch.partition, offset, batch.timestamp_of(index))
 
     def _place(self) -> Piece:
-        """The record's final batch and index, since a batch may be split."""
+        """Return the batch and index that hold the record, following any split of its batch."""
         if not self.batch.parts:
             return self.batch, self.index, 1
         return next(self.batch.pieces(self.index, 1))
@@ -163,8 +173,10 @@ class Delivery(_Result):
         self.watch(callback, heard=True)
 
     def watch(self, callback: Callable[[Delivery], object], *, heard: bool) -> None:
-        """Like `add_done_callback` for `callback`. With `heard=False`, `flush` still raises a
-        failure."""
+        """Call `callback` on the producer's event loop when the delivery is done.
+
+        With `heard=False` the result does not count as checked, so `flush` still raises a failure.
+        """
         batch = self.batch
         batch.result_checked = batch.result_checked or heard
         if batch.done:
@@ -174,7 +186,8 @@ class Delivery(_Result):
         def settled(known: ProducerBatch) -> None:
             if known is self.batch:
                 self._notify(callback)
-            else:  # it waited for its topic or its schema, and is in a batch now
+            else:
+                # `known` was a placeholder while the record waited for metadata or for its schema.
                 self.watch(callback, heard=heard)
 
         batch.listeners.append(settled)
@@ -207,7 +220,7 @@ class Deliveries(_Result):
 
     @property
     def count(self) -> int:
-        """How many records there are."""
+        """The number of records in the call."""
         return sum(count for _, _, count in self.pieces)
 
     def done(self) -> bool:
@@ -240,7 +253,7 @@ class Deliveries(_Result):
         return sum(count for batch, _, count in self._places() if batch.error is not None)
 
     def _places(self) -> list[Piece]:
-        """The records' final batches and indexes, since a batch may be split."""
+        """Return the batches and indexes that hold the records, following any splits."""
         return [
             place for batch, first, count in self.pieces for place in batch.pieces(first, count)
         ]
@@ -272,11 +285,11 @@ class Deliveries(_Result):
 
 
 _MAX_UNREPORTED: Final = 1_000
-"""The most failed batches kept for `flush` to report."""
+"""The maximum number of failed batches that are kept for `flush` to report."""
 
 
 class UnreportedFailures:
-    """Failed batches, kept until `flush` reports those whose result nobody has looked at."""
+    """Keeps failed batches, so that `flush` can raise the errors that were never checked."""
 
     def __init__(self) -> None:
         self._batches: list[ProducerBatch] = []

@@ -21,7 +21,7 @@ from barnabas.serialization.base import Context, Part, SerializationError
 from barnabas.serialization.conversion import Conversion
 
 MAX_WAITING: Final = 1_000
-"""Records that wait for a registry's answer, at most."""
+"""The maximum number of records that may wait for a response from the schema registry."""
 
 
 class Encoder:
@@ -31,8 +31,11 @@ class Encoder:
         self._parts: dict[Part, Conversion | None] = {"key": key, "value": value}
 
     def part(self, part: Part, given: Any, topic: str, headers: Headers) -> bytes | None:
-        """The bytes of a key or a value. May block. Raises `SerializationError`, and `TypeError`
-        where there is no serializer and these are no bytes."""
+        """Serialize a key or a value. This may block.
+
+        Raises `SerializationError`. Without a serializer, raises `TypeError` unless `given` is
+        bytes or None.
+        """
         conversion = self._parts[part]
         if conversion is None or given is None:
             return as_content(part, given)
@@ -53,7 +56,7 @@ class Encoder:
             ) from error
 
     def waits(self, part: Part, given: Any, topic: str, headers: Headers) -> bool:
-        """Whether `part` would block on a lookup, such as in the schema registry."""
+        """Whether serializing this key or value would block, such as on the schema registry."""
         conversion = self._parts[part]
         if conversion is None or conversion.waits is None or given is None:
             return False
@@ -62,11 +65,11 @@ class Encoder:
     def record(
         self, topic: str, key: Any, value: Any, headers: Headers
     ) -> tuple[bytes | None, bytes | None]:
-        """Key and value. May block. Raises as `part`."""
+        """Serialize a record's key and value. Blocks and raises as the method `part` does."""
         return self.part("key", key, topic, headers), self.part("value", value, topic, headers)
 
     def must_wait(self, topic: str, key: Any, value: Any, headers: Headers) -> bool:
-        """Whether `record` would block on a lookup."""
+        """Whether the method `record` would block on a lookup."""
         return self.waits("value", value, topic, headers) or self.waits("key", key, topic, headers)
 
     def columns(
@@ -76,7 +79,10 @@ class Encoder:
         keys: Sequence[Any] | None,
         headers: Sequence[GivenHeaders] | None,
     ) -> tuple[Sequence[Any], Sequence[Any] | None, Sequence[Headers] | None]:
-        """Values, keys and headers of `send_many`. May block. Raises as `part` and `checked_headers`."""
+        """Serialize the values and keys of `send_many`, and return them with the checked headers.
+
+        This may block. It raises what `part` and `checked_headers` raise.
+        """
         kept = None if headers is None else checked_headers(headers)
         return (
             self._column("value", values, topic, kept),
@@ -95,7 +101,7 @@ class Encoder:
 
 
 class Raw(NamedTuple):
-    """A record as `send` was given it."""
+    """The arguments of one `send`, before serialization."""
 
     topic: str
     key: Any
@@ -106,10 +112,10 @@ class Raw(NamedTuple):
 
 
 class Encoding:
-    """An `Encoder` in front of a `Sender`, on an event loop.
+    """Serializes records for the asyncio producer without blocking its event loop.
 
-    A serializer that has to ask a registry does so in a thread. Its record waits here, and all that
-    are sent after it, so that their order stays.
+    A serializer that must query the schema registry runs in a thread. Meanwhile its record waits in
+    a queue here. All later records wait behind it, so that they stay in order.
     """
 
     def __init__(self, encoder: Encoder, sender: Sender, ports: Ports) -> None:
@@ -120,8 +126,10 @@ class Encoding:
         self._background = BackgroundTasks(lambda _: None)
 
     def encode(self, record: Raw) -> tuple[bytes | None, bytes | None] | Delivery:
-        """The key and value as bytes, or a `Delivery` if the record must wait for a lookup. Raises
-        `SerializationError`, `BufferFull`."""
+        """Return the key and value as bytes, or a `Delivery` if the record was queued for a lookup.
+
+        Raises `SerializationError` or `BufferFull`.
+        """
         topic, key, value, _, _, headers = record
         if not self._records and not self._encoder.must_wait(topic, key, value, headers):
             return self._encoder.record(topic, key, value, headers)
@@ -144,7 +152,7 @@ class Encoding:
             except Exception as error:
                 self._sender.refuse(delivery, record.topic, error)
             self._records.popleft()
-            place.finish(None)  # waiters recheck their delivery
+            place.finish(None)  # finish the placeholder, so that waiters find the real batch
         self._background.over("encode")
 
     async def _send(self, delivery: Delivery, record: Raw, refused: dict[str, Exception]) -> None:
@@ -152,7 +160,7 @@ class Encoding:
         encode = partial(self._encoder.record, topic, key, value, headers)
         if not self._encoder.must_wait(topic, key, value, headers):
             made = encode()
-        elif topic in refused:  # the lookup failed, and each record would wait for it again
+        elif topic in refused:  # the lookup has failed; don't repeat it for every record
             raise refused[topic]
         else:
             try:
@@ -171,13 +179,13 @@ class Encoding:
         keys: Sequence[Any] | None,
         headers: Sequence[GivenHeaders] | None,
     ) -> tuple[Sequence[Any], Sequence[Any] | None, Sequence[Headers] | None]:
-        """Values, keys and headers of `send_many`, made in a thread: there are many. Raises as `encode`."""
+        """Run `Encoder.columns` for `send_many` in a thread, because there are many records."""
         return await self._ports.executor.run(
             partial(self._encoder.columns, topic, values, keys, headers)
         )
 
     async def settled(self) -> None:
-        """Return when no record waits here any more."""
+        """Wait until no record is queued for a lookup."""
         while self._records:
             await asyncio.wait(self._background.named("encode"))
 

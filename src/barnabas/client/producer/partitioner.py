@@ -1,9 +1,12 @@
-"""Which partition a record goes to: the choices of Kafka's Java client and of librdkafka.
+"""Chooses the partition of a record, as Kafka's Java client or librdkafka would.
 
-By default a keyed record goes to murmur2(key) modulo the number of partitions, bit for bit as Java
-does, so that producers of every language agree. Records without a key stick to one partition until
-it took a batch, then move to another; the more waits for a partition, the rarer it is chosen
-(KIP-480, KIP-794). librdkafka's other choices go by its own names.
+By default a record with a key goes to murmur2(key) modulo the number of partitions, exactly as in
+Java, so that producers in all languages agree. librdkafka's partitioners are available under
+librdkafka's names.
+
+A record is "free" if its key does not determine its partition. By default these are the records
+without a key. Free records go to one "sticky" partition until it has received a batch, and then
+move to another. Partitions with more queued batches are chosen less often (KIP-480, KIP-794).
 """
 
 from __future__ import annotations
@@ -19,14 +22,18 @@ from barnabas.records.kernels.hashing import fnv1a, murmur2
 MAX_REMEMBERED_KEYS: Final = 65_536
 _POSITIVE: Final = 0x7FFFFFFF
 _LOOKS_PER_ROUND: Final = 16
-"""Queues are looked at so often while each partition gets its turn once, at most at every turn."""
+"""Limits how often the partitions' queue lengths are read.
+
+They are read about this many times in `count` moves of the sticky partition, where `count` is the
+number of partitions, and at most once per move.
+"""
 
 Load = Callable[[], tuple[Sequence[int], Sequence[int]]]
-"""Partitions that have a leader, and how many batches wait for each."""
+"""Returns the partitions that have a leader, and the number of queued batches of each."""
 
 
 class Hash(NamedTuple):
-    """How keys become partitions. `free`: which keys count as none."""
+    """A partitioner's rule. `one` hashes a key, and `free` says whether a key is ignored."""
 
     one: Callable[[bytes], int]
     free: Callable[[bytes | None], bool]
@@ -62,21 +69,25 @@ HASHES: Final = {
     "fnv1a": Hash(fnv1a, _never),
     "random": Hash(crc32, _always),
 }
-"""By librdkafka's names; `default` is Java's."""
+"""The partitioners, by librdkafka's names. `default` is Java's."""
 
 BY_MURMUR2: Final = frozenset({"default", "murmur2_random", "murmur2"})
-"""Those by which no key is free: not even an empty one."""
+"""The partitioners that hash every non-null key with murmur2, even an empty key."""
 
 
 STICKY_BYTES: Final = 16_384
-"""A slow stream of records without a key moves on after this much, however large a batch may be."""
+"""After this many bytes, the next batch of free records begins in another partition.
+
+This spreads a slow stream over the partitions, however large `batch.size` is.
+"""
 
 
 class Partitioner:
-    """Chooses partitions of one topic. `below(n)` draws a uniform integer in [0, n).
+    """Chooses partitions for the records of one topic.
 
-    `batch_size`: bytes after which records without a key move on. `load` returns the queue lengths;
-    without it all partitions are equally likely.
+    `below(n)` returns a uniform random integer in [0, n). `batch_size` determines after how many
+    bytes the sticky partition changes. `load` returns the queue lengths. Without it all partitions
+    are equally likely.
     """
 
     __slots__ = (
@@ -116,15 +127,15 @@ class Partitioner:
         self._targets: Sequence[int] = ()
         self._sums: Sequence[int] = ()
         self.sticky = below(count)
-        """Where records without a key go now."""
+        """The partition that currently receives the free records."""
         self.of_null = self._of_null()
-        """`bound` for records without a key."""
+        """The partition of records with a null key, or None if they are free."""
 
     def _of_null(self) -> int | None:
         return None if self._hash.free(None) else self.bound(b"")
 
     def resize(self, count: int) -> None:
-        """The topic now has `count` partitions, so keys must be hashed again."""
+        """Change the number of partitions to `count`, and forget the cached partitions of keys."""
         if count == self.count:
             return
         self.count = count
@@ -143,7 +154,7 @@ class Partitioner:
         return self.sticky if found is None else found
 
     def bound(self, key: bytes) -> int | None:
-        """The partition that a key binds its record to; None when it is free."""
+        """Return the partition that this key determines, or None if the record is free."""
         if self._ignores_keys or (not key and self._hash.free(key)):
             return None
         if self.count == 1:
@@ -164,12 +175,12 @@ class Partitioner:
             self._move()
 
     def batch_full(self, partition: int) -> None:
-        """A batch of `partition` filled up: records without a key go elsewhere from now on."""
+        """Choose another sticky partition if the batch that has filled up was in the current one."""
         if partition == self.sticky:
             self._move()
 
     def batch_begins(self) -> int:
-        """The sticky partition needs a new batch: the partition in which to begin it."""
+        """Return the partition for a new batch of free records. The sticky partition may change."""
         if self._produced >= min(self._batch_size, STICKY_BYTES):
             self._move()
         return self.sticky
@@ -191,7 +202,10 @@ class Partitioner:
             self.sticky = (self.sticky + step) % self.count
 
     def _look(self, targets: Sequence[int], queues: Sequence[int]) -> None:
-        """A partition is chosen the more often the less waits for it, those without a leader never."""
+        """Compute the weights for choosing the next sticky partition.
+
+        A shorter queue gives a higher weight. Partitions without a leader are never chosen.
+        """
         self._targets, self._sums = targets, ()
         if len(targets) and (len(targets) < self.count or min(queues) != max(queues)):
             most = max(queues) + 1

@@ -1,4 +1,7 @@
-"""INVALID_RECORD with a reason for each bad record, which Produce has from version 8 on."""
+"""Per-record errors for a batch that a broker refused with INVALID_RECORD.
+
+From Produce version 8 on, the response gives a reason for each invalid record.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 
 class BatchRefused(KafkaError):
-    """A broker stored none of a batch. `reasons` has the bad records, by their index in it."""
+    """A broker refused an entire batch. `reasons` maps each invalid record's index to a message."""
 
     def __init__(self, place: str, message: str | None, reasons: Mapping[int, str]) -> None:
         super().__init__(ErrorCode.INVALID_RECORD, message)

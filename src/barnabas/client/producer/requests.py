@@ -22,17 +22,24 @@ from barnabas.wire.messages.produce_request import ProduceRequest
 from barnabas.wire.messages.produce_response import ProduceResponse
 
 _LAST_EXPLICIT_PRODUCE: Final = 11
-"""From Produce 12 on the cluster adds partitions to a transaction by itself (KIP-890)."""
+"""The last Produce version with which the client adds partitions to a transaction.
+
+From version 12 on, the broker adds them (KIP-890).
+"""
 _MAYBE_CUT_OFF: Final = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS)
-"""The errors of a leader that is cut off from the other nodes."""
-#: Fewer attempts are usual while a topic is created or a leader changes.
+"""Errors that a leader returns when it is cut off from the other nodes."""
+#: Retries are logged from this many attempts on. Fewer are normal while a topic is created or a
+#: leader changes.
 _QUIET_ATTEMPTS = 6
 _WARNING_INTERVAL_MS = 60_000
 _log = logging.getLogger("barnabas.client")
 
 
 class Requests:
-    """`pump` is called after each response, which may have unblocked queued batches."""
+    """Sends the Produce requests of one producer, and reports each batch's result to the core.
+
+    `pump` is called after each response, because the response may have unblocked queued batches.
+    """
 
     def __init__(
         self,
@@ -50,7 +57,7 @@ class Requests:
         self._quiet_until_ms = 0
 
     def not_sent(self, node: int, batches: list[ProducerBatch], error: ClientError) -> None:
-        """The request was never sent, so, unlike after a lost connection, nothing was written."""
+        """Report a request that could not be sent, so its batches were certainly not written."""
         now = self._cluster.ports.clock.monotonic_ms()
         self._core.request_done(node)
         for batch in batches:
@@ -83,6 +90,7 @@ class Requests:
         _none: Message | None,
         error: Exception | None,
     ) -> None:
+        """Finish a request with acks=0, which gets no response."""
         self._core.request_done(node)
         for batch in batches:
             if error is None:

@@ -30,21 +30,23 @@ class Chunk(NamedTuple):
 
 
 class Rows:
-    """The records of one call as lists."""
+    """The records of one call, as parallel lists whose keys and values are bytes or None."""
 
     def __init__(self, lists: RowLists) -> None:
-        """Raises `TypeError`."""
+        """Measure the records. Raises `TypeError` if a key or a value is not bytes-like or None."""
         self.lists = lists
         self.largest: int = lists.largest()
-        """The bound of the largest record."""
+        """An upper bound of the encoded size of the largest record."""
         if self.largest < 0:
             lists.values = _as_strings("values", lists.values)
             lists.keys = None if lists.keys is None else _as_strings("keys", lists.keys)
             self.largest = lists.largest()
 
     def chunks(self, memory: int) -> Iterator[Chunk]:
-        """Ordered chunks of at most `CHUNK_RECORDS` records and about `CHUNK_BYTES` bytes, or fewer
-        if `memory` is small."""
+        """Yield the records in order, in chunks of at most `CHUNK_RECORDS` records.
+
+        A chunk has about `CHUNK_BYTES` bytes at most, or less if `memory` is small.
+        """
         start, count = 0, len(self.lists.values)
         capacity = max(min(CHUNK_BYTES, memory // 8), 1 << 16)
         while start < count:
@@ -60,9 +62,9 @@ def checked(
     headers: Sequence[Headers] | None,
     max_request_size: int,
 ) -> Rows:
-    """A copy of a caller's lists, which may change while the call waits.
+    """Validate and copy the lists of `send_many`. The caller may change them while the call waits.
 
-    Raises `TypeError`, `ValueError`, `RecordTooLarge`.
+    Raises `TypeError`, `ValueError` or `RecordTooLarge`.
     """
     strings = as_list("values", values)
     names = None if keys is None else as_list("keys", keys)
@@ -76,7 +78,7 @@ def checked(
 
 
 def as_times(timestamps: object) -> Sequence[int] | int:
-    """One time, or a column of them. Raises `TypeError`, `ValueError`."""
+    """Validate one timestamp, or a column of timestamps. Raises `TypeError` or `ValueError`."""
     if not isinstance(timestamps, Iterable):
         return as_time(timestamps)
     try:
@@ -108,7 +110,7 @@ def check_lengths(
 
 
 def check_size(largest: int, max_request_size: int) -> None:
-    """Raises `RecordTooLarge`."""
+    """Raise `RecordTooLarge` if the largest record exceeds `max.request.size`."""
     if largest > max_request_size:
         raise RecordTooLarge(
             f"a record of {largest} bytes exceeds max.request.size ({max_request_size})"
@@ -116,9 +118,9 @@ def check_size(largest: int, max_request_size: int) -> None:
 
 
 def _as_strings(name: str, column: list[Any]) -> list[Any]:
-    """Bytes and nulls. What is not bytes already is copied, because it may change before it is sent.
+    """Return the column with every element as `bytes` or None. Raises `TypeError`.
 
-    Raises `TypeError`.
+    Other buffers are copied, because they may change before they are sent.
     """
     kinds = set(map(type, column))
     if kinds <= {bytes, type(None)}:

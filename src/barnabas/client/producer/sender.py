@@ -1,4 +1,10 @@
-"""Sends the batches that `ProducerCore` releases, on one event loop."""
+"""Runs the producer's state machine (`ProducerCore`) on one event loop, and does its I/O.
+
+Most of the work starts in `_pump`. It sends the batches that the core releases, starts the
+background tasks that the core needs, and sets one timer for the next batch that will be due. It
+runs again on that timer, after each response or background task, and when an append makes a batch
+due.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +87,7 @@ class Sender:
         self._capacity_waiters: list[asyncio.Future[None]] = []
         self._background = BackgroundTasks(self._background_ended)
         self._topics = BackgroundTasks(self._topic_ended)
-        """Topics, and new partitions of known ones, that records wait for."""
+        """The metadata lookups that records wait for: of unknown topics, or of new partitions."""
         self._unsent: dict[int, list[list[ProducerBatch]]] = {}
         self._awaiting_metadata = AwaitingMetadata(
             self._records, self._fail_transaction, self.refuse, self._core.counters
@@ -94,10 +100,13 @@ class Sender:
         self._cluster_id: str | None = None
         self._topic_ids: dict[str, bytes] = {}
         self._unanswered: dict[int, Connection] = {}
-        """With acks=0: the connection over which each node was last sent records."""
+        """With acks=0, the connection on which records were last sent to each node."""
         self._in_doubt: set[int] = set()
-        """With acks=0: nodes that closed it, which is how a broker says that it is not the leader.
-        They get nothing until the metadata is refreshed."""
+        """With acks=0, the nodes whose connection has closed.
+
+        Closing it is the only way for a broker to report that it is not the leader. Nothing is sent
+        to these nodes until the metadata is refreshed.
+        """
         self._pumping = False
         """Prevents a nested `_pump`, whose batches would overtake those being sent."""
         self.on_batch: Callable[[ProducerBatch], None] | None = None
@@ -133,12 +142,12 @@ class Sender:
             self._fatal = self._fatal or ClientError("the producer is closed")
             self._abandon(ClientError("the producer was closed before this was delivered"))
 
-    # -- records in --
+    # -- accepting records --
 
     async def prepare(self, topic: str, *, create: bool = True) -> int:
-        """Learn a topic before records are sent to it; returns its number of partitions.
+        """Fetch a topic's metadata before records are sent to it. Returns its number of partitions.
 
-        Raises `KafkaError` or `ClientError` when that takes longer than `max_block_ms`.
+        Raises `KafkaError` or `ClientError` if that takes longer than `max_block_ms`.
         """
         check_topic(topic)
         state = await self._cluster.topic(
@@ -170,11 +179,13 @@ class Sender:
         headers: Headers = (),
         into: Delivery | None = None,
     ) -> Delivery | None:
-        """Queue a record, or return None if memory is full (see `room`). `into` is filled in and
-        returned.
+        """Queue a record and return its `Delivery`, or return None if memory is full (see `room`).
 
-        An unknown topic is looked up in the background. Raises `RecordTooLarge`, `ValueError` for
-        an unknown partition, and the producer's fatal error.
+        If `into` is given, it is used as the delivery. An unknown topic is looked up in the
+        background.
+
+        Raises `RecordTooLarge`, `ValueError` for an unknown partition, and the producer's fatal
+        error.
         """
         batches = self.open_batches
         if self._fatal is not None:
@@ -185,7 +196,8 @@ class Sender:
             return None
         own_time = timestamp_ms is not None
         stamp = self._clock.wall_ms() if timestamp_ms is None else timestamp_ms
-        delivery = _new(Delivery) if into is None else into  # a third of the time of `Delivery(…)`
+        # Skipping `__init__` takes a third of the time of `Delivery(…)`.
+        delivery = _new(Delivery) if into is None else into
         if not batches.add(delivery, topic, partition, key, value, stamp, headers, own_time):
             delivery.index = 0
             record = PendingRecord(delivery, partition, key, value, stamp, headers)
@@ -194,8 +206,11 @@ class Sender:
         return delivery
 
     def take_from(self, inbox: Inbox, most: int) -> int:
-        """`try_send` for up to `most` records at the front of `inbox`, as far as they fit in open
-        batches. Returns how many; it leaves a record that `try_send` would refuse."""
+        """Move up to `most` records from the front of `inbox` into open batches. Returns how many.
+
+        This is a bulk form of `try_send`. It stops at the first record that fits in no open batch
+        or that `try_send` would refuse, and leaves that record in the inbox.
+        """
         transaction = self._transaction
         if self._fatal is not None:
             return 0
@@ -207,7 +222,7 @@ class Sender:
         return inbox.move(self._clock.wall_ms(), most)
 
     def _without_batch(self, topic: str, record: PendingRecord, own_time: bool) -> None:
-        """No open batch takes it: it begins one, or waits for its topic."""
+        """Handle a record that fits in no open batch: begin a batch, or wait for metadata."""
         if self._records.knows(topic, record.partition):
             self._awaiting_metadata.place(topic, record, self._clock.monotonic_ms(), own_time)
             return
@@ -216,8 +231,10 @@ class Sender:
             self._topics.start(topic, partial(self._look_up, topic))
 
     def refuse(self, delivery: Delivery, topic: str, error: Exception) -> None:
-        """Fail an accepted record that cannot be sent. Its delivery, `flush` and the transaction
-        report it."""
+        """Fail a record that was accepted but cannot be sent.
+
+        The error is reported by its delivery, and by `flush` or the transaction.
+        """
         self._core.counters.failed += 1
         delivery.batch = batch = ProducerBatch(topic, -1, 0, 0)
         delivery.index, batch.content.count = 0, 1
@@ -225,7 +242,8 @@ class Sender:
         self._fail_transaction(error)
         self._settled(batch)
         if self._transaction is not None and self._transaction.error is None:
-            self._failures.note(batch)  # there is no transaction that would fail
+            # No transaction has failed, so `flush` must report the error.
+            self._failures.note(batch)
 
     async def _look_up(self, topic: str) -> None:
         limit = self._config.max_block_ms
@@ -234,7 +252,7 @@ class Sender:
             found = await self._cluster.topic(topic, create=True, timeout_ms=limit)
         except (KafkaError, ClientError) as error:
             found = error
-        self._topics.over(topic)  # a callback may send to the topic again at once
+        self._topics.over(topic)  # a callback below may need a new lookup of this topic
         if isinstance(found, TopicState):
             self._learn(found)
             return
@@ -244,16 +262,16 @@ class Sender:
 
     @property
     def buffered_bytes(self) -> int:
-        """What counts against `buffer.memory`."""
+        """The number of bytes that count against `buffer.memory`."""
         return self._records.buffered_bytes
 
     @property
     def requests_in_flight(self) -> int:
-        """Produce requests without a response. For any thread."""
+        """The number of Produce requests without a response. Any thread may read it."""
         return self._core.requests_in_flight
 
     async def room(self) -> None:
-        """Return when `try_send` would take a record."""
+        """Wait until buffer memory is available, or until the producer has failed."""
         while self._records.full and self._fatal is None:
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._capacity_waiters.append(future)
@@ -270,8 +288,10 @@ class Sender:
         timestamp_ms: int | None = None,
         headers: Headers = (),
     ) -> Delivery:
-        """Queue a record, waiting for metadata and memory if needed. Await the result for its
-        offset."""
+        """Queue a record, waiting for metadata and memory if necessary.
+
+        Await the result for the record's offset.
+        """
         if not self._records.knows(topic, partition):
             await self.prepare(topic)
         while True:
@@ -320,7 +340,7 @@ class Sender:
             deliveries.pieces += records.extend(topic, number, chunk, now)
             if records.needs_drain:
                 self._drain_if_needed()
-                await self._clock.sleep(0)  # let answers in
+                await self._clock.sleep(0)  # let the event loop process responses
 
     async def send_columns(
         self,
@@ -333,7 +353,7 @@ class Sender:
         headers: object = None,
         into: Deliveries | None = None,
     ) -> Deliveries:
-        """Like `send_many`, for Arrow and numpy columns and the like (`Column`)."""
+        """Like `send_many`, for Arrow arrays, numpy arrays and `Column` objects."""
         stamps = self._clock.wall_ms() if timestamps_ms is None else timestamps_ms
         columns = ColumnRows(values, keys, stamps, headers, self._config.max_request_size)
         deliveries = into or Deliveries()
@@ -350,18 +370,18 @@ class Sender:
         await self.raise_unchecked()
 
     async def raise_unchecked(self) -> None:
-        """The second half of `flush`."""
+        """Raise `DeliveryFailed` for failures whose results were not checked."""
         self._failures.raise_unchecked()
 
     async def quiesce(self) -> None:
-        """The first half of `flush`: it waits, and raises nothing."""
+        """Send all queued records and wait for their results, without raising delivery errors."""
         await all_settled(self._awaiting_metadata.places())
         self._core.close_batches()
         waiting = self._core.unfinished()
         self._pump()
         await all_settled(waiting)
 
-    # -- batches out --
+    # -- sending batches --
 
     def _settled(self, batch: ProducerBatch) -> None:
         """Called when a batch is delivered or has failed."""
@@ -376,8 +396,10 @@ class Sender:
         if self.on_batch is not None:
             self.on_batch(batch)
             batch.result_checked = True
-        if batch.error is not None and self._transaction is None:  # else the transaction fails
-            # A caller that checks the result gets the error there.
+        # In a transaction, the failure is reported through the transaction instead.
+        if batch.error is not None and self._transaction is None:
+            # Log at a lower level if the application checks the result, because it gets the error
+            # there.
             _log.log(logging.INFO if batch.result_checked else logging.WARNING, "%s", batch.error)
             self._failures.note(batch)
         if self._capacity_waiters and not self._records.full:
@@ -386,16 +408,16 @@ class Sender:
                 wake(future)
 
     def _drain_if_needed(self) -> None:
-        """Send at once if the new records made a batch due."""
+        """Run `_pump` if the records just appended have made a batch due."""
         if self._records.needs_drain:
             self._records.needs_drain = False
             self._pump()
 
     def _pump(self) -> None:
-        """Send what may be sent, start chores that are due, set the timer for the rest."""
+        """Send the batches that are due, start any background tasks needed, and reset the timer."""
         if self._closed or self._pumping:
             return
-        self._records.next_look_ms = NEVER  # until there is a timer again
+        self._records.next_look_ms = NEVER  # until the new timer is set below
         now = self._clock.monotonic_ms()
         if self._config.compression:
             self._core.close_lingered(now)
@@ -422,7 +444,7 @@ class Sender:
 
     def _send_due(self, now: int) -> None:
         if self._transaction is not None and (lost := self._transaction.lost) is not None:
-            self._drop(lost)  # or flush would wait for what never leaves
+            self._drop(lost)  # otherwise `flush` would wait for batches that are never sent
         for node, connection in list(self._unanswered.items()):
             if connection.closed:
                 del self._unanswered[node]
@@ -433,7 +455,7 @@ class Sender:
             for node, batches in calls.items():
                 self._dispatch(node, batches)
             if self._config.acks:
-                break  # an answer will ask for what is next
+                break  # the response will trigger the next `_pump`
 
     def _confirmed_leader(self, topic: str, partition: int) -> int:
         node = self._cluster.metadata.leader(topic, partition)
@@ -469,11 +491,11 @@ class Sender:
         try:
             if self.transactions is not None:
                 await self.transactions.register()
-        except (KafkaError, ClientError) as error:  # already recorded in the transaction
+        except (KafkaError, ClientError) as error:  # the transaction has already recorded the error
             self._drop(error)
 
     def _fail_transaction(self, error: Exception) -> None:
-        """A record got into no batch: a transaction must not be committed without it."""
+        """Fail the transaction, which must not commit without a record that reached no batch."""
         if self._transaction is not None:
             self._transaction.failed(error)
 
@@ -488,13 +510,14 @@ class Sender:
         except (ClientError, KafkaError) as error:
             if isinstance(error, KafkaError) and not error.code.retriable:
                 raise
-            self._core.wants_identity = False  # the next batch asks again
+            self._core.wants_identity = False  # the next batch requests a producer id again
 
     async def _refresh(self) -> None:
         topics = sorted(self._core.stale_topics)
         self._core.stale_topics.clear()
         in_doubt = set(self._in_doubt)
-        # A deleted topic is created again only for records that wait for it.
+        # Allow automatic creation only for topics that have queued records, so that a deleted topic
+        # is not recreated needlessly.
         waiting = [topic for topic in topics if self._core.has_batches(topic)]
         idle = [topic for topic in topics if topic not in waiting]
         try:
@@ -509,12 +532,13 @@ class Sender:
             state = self._cluster.metadata.topics.get(topic)
             if state is not None and state.partitions:
                 self._learn(state)
-        # Elections take time: asking more often than this would only add load.
+        # Pause before the next refresh. A leader election takes time, so refreshing more often
+        # would only add load.
         await self._clock.sleep(self._cluster.pause_ms(0))
 
     def _dispatch(self, node: int, batches: list[ProducerBatch]) -> None:
         connection = self._cluster.open_connection(node)
-        if node in self._unsent:  # behind what waits for the connection
+        if node in self._unsent:  # earlier requests wait for the connection; keep the order
             self._unsent[node].append(batches)
         elif connection is not None:
             self._send(connection, node, batches)

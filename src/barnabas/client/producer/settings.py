@@ -1,4 +1,4 @@
-"""A caller's settings: Kafka's names in a dict, or Python's spelling as keyword arguments."""
+"""Parses client settings, given as a dict with Kafka's names or as keyword arguments."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ class ProducerSettings(NamedTuple):
 
 
 class _Setting(NamedTuple):
-    """Where a setting goes (`client`, `producer`, ...), the field there, and what it takes."""
+    """How to handle one setting.
+
+    `parse` validates the value, which is stored in `field` of the group of settings named by
+    `owner` (`client`, `producer`, ...).
+    """
 
     owner: str
     field: str
@@ -129,11 +133,10 @@ _BOOTSTRAP: Final = "bootstrap.servers"
 def producer_settings(
     config: Mapping[str, object] | None, options: Mapping[str, object]
 ) -> ProducerSettings:
-    """Parse a producer's settings. Raises `ValueError`, which suggests the nearest name for an
-    unknown one.
+    """Parse a producer's settings.
 
     As in Kafka, idempotence is on by default unless `acks`, `retries` or the in-flight limit rule
-    it out.
+    it out. Raises `ValueError`, which suggests the nearest name for an unknown setting.
     """
     given = named(config, options, (*CLIENT, *PRODUCER, _BOOTSTRAP), unsupported_configs.PRODUCER)
     addresses = parse_addresses(given.pop(_BOOTSTRAP, DEFAULT))
@@ -161,7 +164,8 @@ def producer_settings(
         and producer.get("max_in_flight", 1) <= 5,
     )
     if not {"message.timeout.ms", "message_timeout_ms"}.isdisjoint([*(config or ()), *options]):
-        # librdkafka lets it be shorter than a request may take
+        # librdkafka allows `message.timeout.ms` to be shorter than the request timeout, so shorten
+        # the request timeout to fit.
         left = producer["delivery_timeout_ms"] - producer.get("linger_ms", _DEFAULTS.linger_ms)
         most = client.get("request_timeout_ms", _CLIENT_DEFAULTS.request_timeout_ms)
         client["request_timeout_ms"] = max(min(left, most), 1)
@@ -171,7 +175,10 @@ def producer_settings(
 
 
 def _reconcile_times(client: dict[str, Any], producer: dict[str, Any]) -> None:
-    """A delivery takes at least as long as a batch lingers and a request may take."""
+    """Ensure that `delivery.timeout.ms` is at least `linger.ms` + `request.timeout.ms`.
+
+    The default is increased if necessary. An explicit value that is too low raises `ValueError`.
+    """
     least = producer.get("linger_ms", _DEFAULTS.linger_ms) + client.get(
         "request_timeout_ms", _CLIENT_DEFAULTS.request_timeout_ms
     )
@@ -188,10 +195,10 @@ def named(
     known: Iterable[str],
     unsupported: unsupported_configs.UnsupportedConfigs,
 ) -> dict[str, object]:
-    """All settings under Kafka's names, without those that have no effect here.
+    """Merge `config` and `options` under Kafka's names, dropping settings without an effect here.
 
-    Raises `ValueError` for one that is unsupported, or in neither `known` nor `unsupported`, and
-    `TypeError` for a bare address in place of the settings.
+    Raises `ValueError` for a setting that is unsupported, or is in neither `known` nor
+    `unsupported`. Raises `TypeError` if `config` is not a mapping, such as a bare address.
     """
     if isinstance(config, str):
         raise TypeError(f"settings have names: bootstrap_servers={config!r}")
@@ -210,7 +217,8 @@ def named(
         elif name not in unsupported_configs.PROVIDERS_FILE:
             raise ValueError(_unknown(name, dotted))
     for option, value in options.items():
-        name = names.get(option, option)  # `**{"linger.ms": 5}` is as good as `linger_ms=5`
+        # `**{"linger.ms": 5}` works like `linger_ms=5`.
+        name = names.get(option, option)
         if name not in dotted:
             raise ValueError(_unknown(option, names))
         if name in found:
@@ -226,12 +234,12 @@ def named(
 
 @lru_cache(64)
 def _warn_once(sentence: str) -> None:
-    """A program makes many clients from the same settings."""
+    """Log a warning only once, because a program may create many clients with the same settings."""
     logging.getLogger("barnabas.client").warning("%s", sentence)
 
 
 def setting_name(keyword: str) -> str:
-    """The name of the setting that a keyword argument stands for. `oauth_cb` has no dots."""
+    """Return the setting's name for a keyword argument. Names like `oauth_cb` stay unchanged."""
     return keyword if keyword in CLIENT_NAMES else keyword.replace("_", ".")
 
 

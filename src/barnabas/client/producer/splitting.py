@@ -1,6 +1,6 @@
 """Splits a batch that a broker finds too large (KIP-126).
 
-The parts are re-encoded from the batch's bytes, which are all that it keeps.
+A sent batch keeps only its encoded bytes, so the records are decoded and then encoded again.
 """
 
 from __future__ import annotations
@@ -13,17 +13,18 @@ from barnabas.records.kernels.sending import record_size
 from barnabas.records.record import Columns, read_columns, record_times
 
 UNBOUNDED: Final = 1 << 31
-"""No size limit is needed for a batch that this producer encoded."""
+"""The size limit for decoding. A batch that this producer encoded needs no real limit."""
 
 
 def split(batch: ProducerBatch) -> list[ProducerBatch]:
-    """Two parts or more of a sent batch of at least two records, in order, without sequences.
+    """Split a sent batch of at least two records into two or more parts, and return them in order.
 
-    Each holds at most half of it, or one record. Java's producer cuts by `batch.size` at first,
-    because its batches grow past that by the compression it expects; ours never do, so that the
-    first cut halves already, and there is no estimate to correct. Parts keep the time at which the
-    batch was begun, and have not been tried; but what may have been written as a whole may have
-    been written part by part.
+    Each part holds at most half of the batch's bytes, or no more than its largest record. Java's
+    producer first splits by `batch.size`, because its batches exceed that size by the compression
+    that it expects. Batches here never do, so the first split already halves the batch.
+
+    The parts have no sequence numbers and no attempts yet. They inherit the batch's creation time,
+    deadline and `maybe_written`: if the batch may be in the log, so may each part's records.
     """
     assert batch.data is not None
     header = read_header(batch.data)
@@ -40,7 +41,7 @@ def split(batch: ProducerBatch) -> list[ProducerBatch]:
             start, size = index, 0
         size += each
     parts.append(_part(batch, columns, times, start, len(sizes), size))
-    # What the records counted for in memory, the parts count for, to the byte.
+    # Make the parts count against `buffer.memory` for exactly as many bytes as the batch did.
     parts[-1].content.size += batch.size - HEADER_SIZE - sum(sizes)
     batch.cut(parts)
     return parts

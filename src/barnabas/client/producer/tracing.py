@@ -1,4 +1,4 @@
-"""Spans of what a producer sends."""
+"""OpenTelemetry spans for the records that a producer sends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def traced(
     send: Callable[..., Delivery], send_many: Callable[..., Any], client_id: str
 ) -> dict[str, Callable[..., Any]]:
-    """A producer's methods wrapped in spans, by name. Empty if tracing is off."""
+    """Wrap `send` and `send_many` in spans. Returns them by name, or {} if tracing is off."""
     if (active := tracer()) is None:
         return {}
     traces = _Traces(active, client_id)
@@ -30,7 +30,7 @@ def traced(
 
 
 class _Traces:
-    """The spans of one producer."""
+    """Creates the spans of one producer."""
 
     def __init__(self, tracer: Tracer, client_id: str) -> None:
         self._tracer = tracer
@@ -72,7 +72,7 @@ class _Traces:
         return with_span
 
     def many(self, send_many: Callable[..., Any]) -> Callable[..., Any]:
-        """A blocking `send_many`: one span for all records of a call, until they are buffered."""
+        """Wrap a blocking `send_many`. One span covers the call, until all records are buffered."""
 
         @wraps(send_many)
         def with_span(topic: str, values: Sequence[Any], **options: Any) -> Any:
@@ -82,7 +82,7 @@ class _Traces:
         return with_span
 
     def many_later(self, send_many: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
-        """The same with asyncio."""
+        """Wrap the asyncio `send_many`, with one span for the call as in `many`."""
 
         @wraps(send_many)
         async def with_span(topic: str, values: Sequence[Any], **options: Any) -> Any:
@@ -107,8 +107,11 @@ class _Traces:
 
 
 def _marked(span: Span, rows: Iterable[Headers]) -> list[Headers]:
-    """The headers of records, with the span's context; a record that brings the context in which it
-    was created keeps it, and the span is linked to that."""
+    """Add the span's trace context to the headers of each record.
+
+    A record whose headers already carry a trace context keeps it, and the span is linked to that
+    context.
+    """
     own, marked = carried(span), []
     for headers in rows:
         if (created := created_in(headers)) is None:

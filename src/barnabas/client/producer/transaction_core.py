@@ -1,8 +1,32 @@
-"""A producer's transaction without sockets: what may be done when, and what an error leaves possible.
+"""The state machine of a transactional producer (KIP-98, KIP-360, KIP-890).
 
-Rules (KIP-98, KIP-360, KIP-890): records go out inside a transaction only; the coordinator must know
-a partition before its first batch leaves, unless the cluster adds it by itself (transaction.version
-2); after an error the transaction can only be aborted; after a fatal one the producer is done.
+It decides which calls are allowed and which batches may be sent. It does no I/O: `transactions.py`
+sends the requests. `TransactionCore.state` moves as follows:
+
+| from           event                                              to
+| NEW            `ready`: the producer has its id                   READY
+| READY          `begin`                                            OPEN
+| OPEN           `commit` or `abort`                                ENDING
+| OPEN           `failed`: a record or a request failed             FAILED
+| ENDING         `ready`: the commit or abort is complete           READY
+| ENDING         `failed` during a commit, or `interrupted`         FAILED
+| FAILED         `abort`, or `commit` again if `commit_timed_out`   ENDING
+| any            `failed` with a fatal error, such as fencing       DEAD
+
+Invariants:
+
+* Batches are sent only in OPEN, and in ENDING during a commit, so every record belongs to a
+  transaction. New records are accepted only in OPEN.
+* The coordinator must know a partition before the first batch is sent to it, because it writes the
+  commit or abort marker only to partitions that it knows. With transaction.version 2 (`implicit`),
+  the broker adds the partition instead of the client.
+* After a record has failed, the transaction can only be aborted, because a commit would publish the
+  other records without it.
+* After a fatal error the producer can't be used again.
+
+A commit's outcome is unknown if EndTxn gets no response, or if the caller is cancelled. The state
+is then FAILED, with `undecided` set. If a later abort finds that the commit had succeeded, it sets
+`committed`, and the caller gets `AlreadyCommitted`.
 """
 
 from __future__ import annotations
@@ -22,18 +46,18 @@ FATAL: Final = frozenset(
         ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
     }
 )
-"""Answers to batches after which not even an abort helps."""
+"""Errors in a Produce response that are fatal for the producer. An abort does not clear them."""
 
 FATAL_OF_COORDINATOR: Final = FATAL | {
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.INVALID_PRODUCER_ID_MAPPING,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
 }
-"""The same for what the transaction coordinator answers: another producer took over the id."""
+"""The fatal errors in a coordinator's response, such as when another producer took over the id."""
 
 
 class TransactionPhase(Enum):
-    """Where the producer stands."""
+    """The states of a transactional producer. Each value completes the message "the producer ..."."""
 
     NEW = "is not initialised: call init_transactions()"
     READY = "is in no transaction: call begin_transaction()"
@@ -44,29 +68,37 @@ class TransactionPhase(Enum):
 
 
 class TransactionCore:
-    """One transactional producer's state."""
+    """The state of one transactional producer. The module's docstring has the transitions."""
 
     def __init__(self) -> None:
         self.state = TransactionPhase.NEW
         self.error: Exception | None = None
         self.implicit = False
-        """The cluster adds partitions by itself and gives each transaction an epoch of its own."""
+        """Whether transaction.version 2 is in use.
+
+        The brokers then add partitions to the transaction, and each transaction gets a new epoch.
+        """
         self.started = False
-        """The coordinator may know of this transaction."""
+        """Whether the coordinator may know of this transaction, so that EndTxn is needed."""
         self.aborting = False
         self.undecided = False
-        """The caller stopped waiting for a commit, which may have succeeded."""
+        """Whether a commit has reached its EndTxn step, so it may have succeeded despite an error.
+        """
         self.commit_timed_out = False
-        """EndTxn got no final answer in time: the commit may be repeated."""
+        """Whether EndTxn got no final response in time, in which case `commit` may be repeated."""
         self.committed = False
-        """An abort found the transaction committed, and has not reported that yet."""
+        """Whether the coordinator has confirmed a commit. An abort must then report it."""
         self._known: set[TopicPartition] = set()
         self._asked: set[TopicPartition] = set()
 
-    # -- the caller --
+    # -- the application's calls --
 
     def require(self, *states: TransactionPhase) -> None:
-        """Raises `RuntimeError` in another state, and what made the transaction fail."""
+        """Raise unless the producer is in one of `states`.
+
+        The error is the one that failed the transaction if there is one, and otherwise
+        `RuntimeError`.
+        """
         if self.state in states:
             return
         if self.error is not None:
@@ -74,7 +106,7 @@ class TransactionCore:
         raise RuntimeError(f"the producer {self.state.value}")
 
     def ready(self) -> None:
-        """The producer has its id, or a transaction is over."""
+        """Enter READY, after the producer has obtained its id or a transaction has ended."""
         self.state = TransactionPhase.READY
         self.error = None
         self.started = self.aborting = self.undecided = False
@@ -83,13 +115,13 @@ class TransactionCore:
         self._asked.clear()
 
     def begin(self, *, implicit: bool) -> None:
-        """A transaction begins; `implicit` is transaction.version 2. Raises as `require`."""
+        """Open a transaction. `implicit` means transaction.version 2. Raises as `require` does."""
         self.require(TransactionPhase.READY)
         self.state = TransactionPhase.OPEN
         self.implicit = implicit
 
     def commit(self) -> None:
-        """It shall be committed. Raises as `require`."""
+        """Start a commit, or repeat one that timed out. Raises as `require` does."""
         if self.state is TransactionPhase.FAILED and self.commit_timed_out:
             self.error = None
         else:
@@ -98,7 +130,7 @@ class TransactionCore:
         self.commit_timed_out = False
 
     def abort(self) -> None:
-        """It shall be aborted. Raises as `require`."""
+        """Start an abort. Raises as `require` does."""
         self.require(TransactionPhase.OPEN, TransactionPhase.FAILED)
         self.state = TransactionPhase.ENDING
         self.aborting = True
@@ -106,7 +138,7 @@ class TransactionCore:
         self.error = None
 
     def interrupted(self, error: Exception) -> None:
-        """The caller stopped waiting for the commit or abort, so the outcome is unknown."""
+        """Enter FAILED, because a commit or abort was cancelled or failed with an unknown outcome."""
         if self.state is TransactionPhase.ENDING:
             self.state = TransactionPhase.FAILED
             self.error = error
@@ -125,7 +157,10 @@ class TransactionCore:
     # -- partitions --
 
     def may_send(self, name: TopicPartition) -> bool:
-        """Whether a batch for this partition may leave; if not, `asked` has the partition."""
+        """Whether a batch for this partition may be sent.
+
+        A partition that must first be added to the transaction is put in `asked`.
+        """
         if self.aborting or self.state not in (TransactionPhase.OPEN, TransactionPhase.ENDING):
             return False
         if self.implicit:
@@ -142,14 +177,18 @@ class TransactionCore:
         return frozenset(self._asked)
 
     def knows(self, names: Iterable[TopicPartition]) -> None:
-        """The coordinator has added these partitions."""
+        """Record that the coordinator has added these partitions to the transaction."""
         self._known.update(names)
         self._asked.difference_update(names)
 
     # -- errors --
 
     def failed(self, error: Exception, fatal: frozenset[ErrorCode] = FATAL) -> None:
-        """A batch or a request of this transaction failed for good."""
+        """Record that a batch or a request has failed permanently.
+
+        An error in `fatal` leads to DEAD. Any other error fails a transaction that is open or
+        committing.
+        """
         if isinstance(error, KafkaError) and error.code in fatal:
             self.state, self.error = TransactionPhase.DEAD, error
         elif self.state is TransactionPhase.OPEN or (

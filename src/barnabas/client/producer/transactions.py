@@ -1,4 +1,7 @@
-"""Transactions of a producer: what `TransactionCore` allows, asked of the transaction coordinator."""
+"""Sends a transactional producer's requests to the transaction and group coordinators.
+
+`transaction_core.py` has the states, and decides which calls are allowed.
+"""
 
 from __future__ import annotations
 
@@ -53,16 +56,25 @@ _GROUP: Final = 0
 _TRANSACTION: Final = 1
 _FEATURE: Final = "transaction.version"
 _LAST_EXPLICIT_END: Final = 4
-"""From EndTxn 5 and TxnOffsetCommit 5 on the cluster works by transaction.version 2 (KIP-890)."""
+"""The last version of EndTxn and TxnOffsetCommit for the older transaction protocol.
+
+Version 5 of either implies transaction.version 2 (KIP-890).
+"""
 _LAST_BY_NAME: Final = 5
-"""Later versions of TxnOffsetCommit need topic ids, which a producer has only for its own topics."""
+"""The last version of TxnOffsetCommit that identifies topics by name.
+
+Later versions need topic ids, which a producer has only for the topics that it writes.
+"""
 _LAST_EXPLICIT_ADD: Final = 3
-"""Later versions of AddPartitionsToTxn are for brokers."""
+"""The last version of AddPartitionsToTxn for clients. Later versions are for brokers."""
 
 
 class Transactions:
-    """The transactional side of one producer. `quiesce` waits until nothing is on its way,
-    `drop` gives up what is not in flight."""
+    """Begins, commits and aborts the transactions of one producer.
+
+    `quiesce` waits until every queued record is delivered or has failed. `drop` fails the records
+    that are not in flight.
+    """
 
     def __init__(
         self,
@@ -83,25 +95,29 @@ class Transactions:
         self._drop = drop
         self._coordinators: dict[tuple[int, str], int] = {}
 
-    # -- the caller --
+    # -- the application's calls --
 
     @property
     def open(self) -> bool:
-        """Whether there is a transaction to be ended."""
+        """Whether there is a transaction that still needs a commit or an abort."""
         return self._state.state in (TransactionPhase.OPEN, TransactionPhase.FAILED)
 
     async def initialize(self) -> None:
-        """Take over the transactional id: an older producer of it is fenced, its transaction over.
+        """Take over the transactional id. This fences older producers and ends their transaction.
 
-        Raises `RuntimeError` when that was done already, `KafkaError`, `ClientError`.
+        Raises `RuntimeError` if it was already called, and `KafkaError` or `ClientError` if the
+        request fails.
         """
         self._state.require(TransactionPhase.NEW)
         await self._identify(-1, -1)
         self._state.ready()
 
     async def begin(self) -> None:
-        """Begin a transaction. Raises `RuntimeError` when there is one already; `KafkaError` and
-        `ClientError` when no coordinator is found in `max.block.ms`: none is begun then."""
+        """Begin a transaction.
+
+        Raises `RuntimeError` if one is already open. Raises `KafkaError` or `ClientError`, without
+        beginning one, if no coordinator is found within `max.block.ms`.
+        """
         self._state.require(TransactionPhase.READY)
         connection = await self._cluster.retrying(
             lambda: self._coordinator(_TRANSACTION, self._id), self._limit_ms
@@ -115,10 +131,11 @@ class Transactions:
     async def commit(self) -> None:
         """Deliver all records of the transaction and commit it.
 
-        If a record failed, this raises its error and the transaction can only be aborted. Abort
-        after a cancelled commit too: `abort` reports if it succeeded anyway.
+        If a record failed, this raises its error, and the transaction can only be aborted. A
+        cancelled commit must also be followed by `abort`, which raises `AlreadyCommitted` if the
+        commit succeeded.
         """
-        self._state.commit()  # what is sent from now on is refused, not left behind
+        self._state.commit()  # from here on new records are refused, so none misses the commit
         try:
             await self._quiesce()
             self._state.require(TransactionPhase.ENDING)
@@ -133,9 +150,10 @@ class Transactions:
             raise
 
     async def abort(self) -> None:
-        """Drop what was not sent, and make what was sent invisible. Raises `AlreadyCommitted`.
+        """Fail the unsent records and abort the transaction.
 
-        After a timeout it may be called again.
+        After a timeout it may be called again. Raises `AlreadyCommitted` if an earlier commit turns
+        out to have succeeded.
         """
         self._state.abort()
         error = ClientError("the transaction was aborted")
@@ -152,7 +170,7 @@ class Transactions:
             raise
 
     async def finish(self) -> None:
-        """End a transaction block: commit, or abort and raise the cause.
+        """End a `transaction()` block: commit, or else abort and raise the commit's error.
 
         A commit that succeeded but lost its response counts as success. A cancellation is still
         raised, with `AlreadyCommitted` as its cause.
@@ -200,7 +218,7 @@ class Transactions:
             await self._asking(_TRANSACTION, self._id, lambda node: self._add_group(node, group_id))
         await self._asking(_GROUP, group_id, lambda node: self._commit_offsets(node, request))
 
-    # -- the sender --
+    # -- called by the sender --
 
     async def register(self) -> None:
         """Add the pending partitions to the transaction at the coordinator."""
@@ -242,14 +260,15 @@ class Transactions:
             async def attempt(node: Connection) -> tuple[EndTxnResponse, bool]:
                 answer, outcome = await ask(node, committed), committed
                 if answer.error_code == ErrorCode.INVALID_TXN_STATE and state.undecided:
-                    # The commit whose response was lost had succeeded: repeat it to get the
-                    # response.
+                    # The abort was refused because the earlier commit, whose response was lost, had
+                    # succeeded. Repeat the commit to get its response.
                     answer, outcome = await ask(node, committed=True), True
                 _check(answer.error_code, f"EndTxn of {self._id!r}")
                 return answer, outcome
 
             answer, outcome = await self._asking(_TRANSACTION, self._id, attempt)
-            # It has ended: a repeated abort must not send EndTxn with an epoch that is over.
+            # The transaction has ended. Clear `started`, so that a repeated abort doesn't send
+            # EndTxn with an outdated epoch.
             state.started, state.committed, bumped = False, outcome, state.implicit
             if state.implicit and answer.producer_id >= 0:
                 self._core.restart(answer.producer_id, answer.producer_epoch)
@@ -301,7 +320,10 @@ class Transactions:
     # -- coordinators --
 
     async def _asking(self, kind: int, key: str, ask: Callable[[Connection], Awaitable[T]]) -> T:
-        """Ask a coordinator until it answers. A failure is that of the transaction."""
+        """Run `ask` on a connection to the coordinator of `key`, retrying for `max.block.ms`.
+
+        If it still fails, the transaction fails too.
+        """
 
         async def attempt() -> T:
             node = await self._coordinator(kind, key)

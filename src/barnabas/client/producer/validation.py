@@ -11,14 +11,14 @@ from barnabas.records.kernels.arguments import as_bytes, as_headers, header_pair
 from barnabas.records.record import Headers
 
 GivenHeaders: TypeAlias = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
-"""Headers as a caller may write them."""
+"""The forms in which a caller may pass headers."""
 
 MAX_TOPIC: Final = 249
-"""Bytes of a topic's name, in Kafka."""
+"""Kafka's limit for the length of a topic name, in bytes."""
 
 
 def check_topic(topic: object) -> None:
-    """Raises `TypeError`, `ValueError` for what can't be the name of a topic on the wire."""
+    """Raise `TypeError` if `topic` is not a string, and `ValueError` if it is too long."""
     if not isinstance(topic, str):
         raise TypeError(f"topic: expected a str, not {type(topic).__name__}")
     if len(topic.encode()) > MAX_TOPIC:
@@ -26,7 +26,7 @@ def check_topic(topic: object) -> None:
 
 
 def not_bytes(part: str, kind: type) -> TypeError:
-    """The error for a key or a value, or a column of them, of another type than bytes."""
+    """Build the error for a key or value, or a column of them, that is not bytes."""
     setting = f"{part.removesuffix('s')}_serializer"
     advice = f"call .encode(), or give the producer {setting}=String()"
     if not issubclass(kind, str):
@@ -37,7 +37,10 @@ def not_bytes(part: str, kind: type) -> TypeError:
 
 
 def as_content(part: str, given: object) -> bytes | None:
-    """The "key" or the "value" of a record as bytes, copied if it may change. Raises `TypeError`."""
+    """Return a key or value as bytes, copying a mutable buffer. Raises `TypeError`.
+
+    `part` is "key" or "value", for the error message.
+    """
     try:
         return as_bytes(part, given)
     except TypeError:
@@ -45,7 +48,7 @@ def as_content(part: str, given: object) -> bytes | None:
 
 
 def as_partition(partition: object) -> int:
-    """The number of a partition, numpy's too. Raises `TypeError`."""
+    """Return a partition number as an `int`, also from a numpy integer. Raises `TypeError`."""
     if not hasattr(partition, "__index__"):
         raise TypeError(f"partition: expected a number of type int, not {type(partition).__name__}")
     number: int = partition.__index__()
@@ -53,9 +56,9 @@ def as_partition(partition: object) -> int:
 
 
 def as_time(timestamp_ms: object) -> int:
-    """A record's time, numpy's integers too. Raises `TypeError`, `ValueError`."""
+    """Validate a timestamp in ms, which may be a numpy integer. Raises `TypeError`, `ValueError`."""
     if not isinstance(timestamp_ms, int):
-        if isinstance(timestamp_ms, float):  # it may well be seconds
+        if isinstance(timestamp_ms, float):  # a float is probably in seconds
             raise TypeError(
                 "timestamp: expected a whole number of ms, such as int(time.time() * 1000)"
             )
@@ -70,7 +73,10 @@ def as_time(timestamp_ms: object) -> int:
 
 
 def as_list(name: str, column: Iterable[Any], items: str = "bytes") -> list[Any]:
-    """A copy of a column. Raises `TypeError` for other iterables, such as a string or a table."""
+    """Copy a column into a list.
+
+    Raises `TypeError` for an iterable that is not a column, such as a string, a mapping or a table.
+    """
     if type(column) is not list and (
         isinstance(column, bytes | bytearray | memoryview | str | Mapping)
         or any(hasattr(type(column), each) for each in ("_fields", "model_fields", "columns"))
@@ -80,8 +86,12 @@ def as_list(name: str, column: Iterable[Any], items: str = "bytes") -> list[Any]
 
 
 class HeaderColumn(NamedTuple):
-    """The headers of a column of records, stored sparsely. `places` lists the records that have
-    any, in order, and `which` gives each one's index into `different`."""
+    """The headers of a column of records, stored sparsely.
+
+    `different` has each distinct set of headers once. `places` lists the indexes of the records
+    that have headers, in order. `which` gives, for each of those records, the index of its headers
+    in `different`.
+    """
 
     records: int
     places: list[int]
@@ -97,12 +107,12 @@ class HeaderColumn(NamedTuple):
 
 
 def header_column(headers: Sequence[Any]) -> HeaderColumn:
-    """The headers of each record, as they are kept. Raises as `as_headers`."""
+    """Validate the headers of each record, and store them sparsely. Raises as `as_headers` does."""
     rows = headers if isinstance(headers, list | tuple) else list(headers)
     places = list(compress(count(), rows))
     some = list(filter(None, rows))
     numbered = _numbered(some)
-    if numbered is None:  # a dict or a list
+    if numbered is None:  # some headers are unhashable, such as a dict or a list
         some = [tuple(header_pairs(each)) for each in some]
         numbered = _numbered(some) or (list(range(len(some))), some)
     which, different = numbered
@@ -115,12 +125,16 @@ def checked_headers(headers: Sequence[Any]) -> list[Headers]:
 
 
 def _numbered(rows: list[Any]) -> tuple[list[int], list[Any]] | None:
-    """Each row's index among the distinct rows, and those rows. None if a row is unhashable."""
+    """Number the distinct rows. Returns each row's number and the distinct rows.
+
+    Returns None if a row is unhashable.
+    """
     numbers: dict[Any, int] = {}
     try:
-        if rows and all(map(is_, rows, repeat(rows[0]))):  # far faster than their hashes
+        # If all rows are the same object, this test is much faster than hashing each of them.
+        if rows and all(map(is_, rows, repeat(rows[0]))):
             hash(rows[0])
             return [0] * len(rows), rows[:1]
         return [numbers.setdefault(each, len(numbers)) for each in rows], list(numbers)
-    except (TypeError, ValueError):  # ValueError: a view of bytes that may change
+    except (TypeError, ValueError):  # hashing a writable memoryview raises ValueError
         return None
