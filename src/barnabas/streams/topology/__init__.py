@@ -1,6 +1,23 @@
 """Stream processing topologies: the DSL, the Processor API and their execution, without I/O.
 
-Applications import these names from `barnabas.streams`.
+Applications import these names from `barnabas.streams`. That package is also the runtime, which
+fetches records, sends the output and commits.
+
+A program passes through these modules, in this order:
+
+1. `dsl/` has the calls that users write. Each call adds nodes (`graph.py`) to a `Topology`
+   (`topology.py`). `processor.py` has the Processor API, for nodes that users write as classes.
+2. `Topology.plan` divides the graph into sub-topologies and names the internal topics (`plan.py`).
+   `timing.py` works out which inputs must be sorted by time or wait for each other.
+3. `engine/` runs one task, which is one partition of a sub-topology. Records enter and leave it in
+   batches (`batches.py`).
+4. `operators/` has the code that each kind of node runs for a record. An *operator* is a factory
+   that the engine calls once per task. It returns the node's *step*, a function of a record's key,
+   value and timestamp.
+5. `state/` has the stores, and the write-back cache in front of them.
+
+To follow a record, begin with `engine/executor.py`. For event time, begin with
+`engine/watermark.py`.
 """
 
 from barnabas.streams.topology.description import Description

@@ -1,4 +1,4 @@
-"""What goes into a task and what comes out of it."""
+"""A task's interface to the runtime: input batches, output batches and pending async calls."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from barnabas.records.record import Headers
 from barnabas.streams.topology.errors import as_failure
 
 Route: TypeAlias = bytes | int | Callable[[int], int | Iterable[int] | None]
-"""Bytes to hash instead of the key, a partition, or a function of the partition count."""
+"""Chooses a record's partition when the hash of its key should not.
+
+It is bytes to hash instead of the key, a partition number, or a function of the partition count.
+"""
 
 
 class InputBatch(Protocol):
@@ -56,15 +59,15 @@ class OutputBatch:
 
     topic: str
     partition: int | None = None
-    """None: by the murmur2 hash of each key."""
+    """The target partition. With None, the murmur2 hash of each key chooses the partition."""
     store: str | None = None
-    """The store whose changelog this is."""
+    """The name of the store, if `topic` is a store's changelog."""
     keys: list[bytes | None] = field(default_factory=list)
     values: list[bytes | None] = field(default_factory=list)
     timestamps: list[int] = field(default_factory=list)
     headers: list[Headers] = field(default_factory=list)
     routes: dict[int, Route] = field(default_factory=dict)
-    """By index: the records that are not partitioned by their key."""
+    """The route of each record that is not partitioned by its key, by the record's index."""
 
     def __len__(self) -> int:
         return len(self.keys)
@@ -79,7 +82,10 @@ class OutputBatch:
         self.headers.append(headers)
 
     def take(self) -> OutputBatch:
-        """Move the records to a new batch. The lists of this one stay the same objects."""
+        """Move the records to a new batch, and return that batch.
+
+        This batch keeps its list objects, because the steps of sinks hold references to them.
+        """
         columns = self.keys[:], self.values[:], self.timestamps[:], self.headers[:]
         taken = OutputBatch(self.topic, self.partition, self.store, *columns, dict(self.routes))
         for column in (self.keys, self.values, self.timestamps, self.headers, self.routes):
@@ -87,7 +93,7 @@ class OutputBatch:
         return taken
 
     def split(self, partitions: int, murmur2: Callable[[bytes], int]) -> list[OutputBatch]:
-        """Batches without routes, for a topic of that many partitions.
+        """Resolve the routes into one batch per partition. `partitions` is the topic's count.
 
         Raises `ValueError` if a partitioner names a partition that the topic does not have.
         """
@@ -99,7 +105,7 @@ class OutputBatch:
                 chosen = key
             if isinstance(chosen, bytes):
                 chosen = (murmur2(chosen) & 0x7FFFFFFF) % partitions
-            elif isinstance(chosen, Integral):  # numpy's too
+            elif isinstance(chosen, Integral):  # includes numpy's integers
                 chosen = int(chosen)
             for target in (chosen,) if chosen is None or isinstance(chosen, int) else chosen:
                 if target is not None and not 0 <= target < partitions:
@@ -137,7 +143,7 @@ class AsyncCalls:
         self._concurrency = min(concurrency, len(chains))
 
     def workers(self) -> list[Coroutine[Any, Any, None]]:
-        """As many coroutines as calls may run at once."""
+        """Return one worker coroutine for each call that may run concurrently."""
         return [self._work() for _ in range(self._concurrency)]
 
     async def _work(self) -> None:
@@ -154,7 +160,7 @@ class AsyncCalls:
 
 
 def _grouped(keys: Sequence[object]) -> list[list[int]]:
-    """The indexes of equal keys. Keys such as dicts have no hash, so they are compared."""
+    """Group the indexes of equal keys. Unhashable keys, such as dicts, are compared with `==`."""
     hashable: dict[object, list[int]] = {}
     others: list[list[int]] = []
     for index, key in enumerate(keys):

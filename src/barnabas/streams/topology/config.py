@@ -10,15 +10,15 @@ from typing import Any, TypeAlias
 from barnabas.streams.topology.errors import ErrorHandler, log_and_fail
 
 TimestampExtractor: TypeAlias = Callable[[Any, Any, int], int | datetime]
-"""(key, value, the record's own timestamp) to milliseconds, or to a `datetime` with a time zone.
+"""Maps (key, value, the record's own timestamp) to the record's event time.
 
-A negative result drops the record.
+The result is in milliseconds, or a `datetime` with a time zone. A negative result drops the record.
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskConfig:
-    """Kafka's settings of the same names, with underscores for dots."""
+    """The settings of one task. Each field is named as its config, with underscores for dots."""
 
     default_key_serde: Any = None
     """With None, keys and values are raw bytes."""
@@ -35,12 +35,19 @@ class TaskConfig:
     window_idle_close_ms: int | None = None
     """After this long without input, windows close by the wall clock. None: they never do."""
     timestamp_skew_max_ms: int = 60_000
-    """How far clocks may differ. A record that is further ahead does not move the watermark, and a
-    partition that stays further behind does not hold it back."""
+    """How far producers' clocks may differ.
+
+    A record that is further ahead than this does not move the watermark. A partition that stays
+    further behind than this does not hold the watermark back.
+    """
     timestamp_after_max_ms: int | None = None
-    """A record whose time is further ahead of the wall clock goes to the deserialization handler.
-    None: the limit is an hour, as on brokers, and such a record does not stop the application. A
-    timestamp that the brokers have accepted is then within the limit, whatever this clock shows."""
+    """How far a record's time may be ahead of the wall clock.
+
+    A record that is further ahead goes to the deserialization handler. With None the limit is an
+    hour, as on brokers, and such a record does not stop the application. With None, a timestamp
+    that the brokers have accepted also counts as within the limit, whatever this machine's clock
+    shows.
+    """
 
     @property
     def ahead_limit_ms(self) -> int:
@@ -49,12 +56,16 @@ class TaskConfig:
         return max(3_600_000, self.timestamp_skew_max_ms) if given is None else given
 
     def with_chosen_handler(self) -> TaskConfig:
-        """The user has named a deserialization handler, so it also decides on records far ahead."""
+        """Return the config to use when the user has set a deserialization handler.
+
+        It sets `timestamp_after_max_ms` explicitly. The handler then also decides about records
+        that are too far ahead, which are otherwise skipped.
+        """
         return replace(self, timestamp_after_max_ms=self.ahead_limit_ms)
 
     @property
     def keys_as_read(self) -> bool:
-        """See `KeysAsRead`."""
+        """Whether keys are serialized as release 0.1.0 did. See `KeysAsRead`."""
         return False
 
 
@@ -62,14 +73,15 @@ class TaskConfig:
 class KeysAsRead(TaskConfig):
     """The config of a task whose keys must keep the bytes that release 0.1.0 gave them.
 
-    That release wrote a dataclass without the defaults that its JSON had lacked. With them, a key
-    would go to another partition than the one that has its state. Keys are made from values, so
-    those of stores and repartition topics are written in the same way.
+    If the JSON of a dataclass lacked a field that has a default, that release also left the field
+    out when it wrote the dataclass again. Writing the field would change a key's bytes, and send
+    the key to a partition that does not have its state. Keys are often derived from values, so the
+    values in stores and repartition topics are written in the old way too.
     """
 
     @property
     def keys_as_read(self) -> bool:
-        """True."""
+        """Always True for this class."""
         return True
 
     @classmethod

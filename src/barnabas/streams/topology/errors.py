@@ -15,7 +15,7 @@ EXHAUSTION_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOS
 
 
 class StreamsError(Exception):
-    """The base of the errors of Streams."""
+    """The base class of Streams' errors."""
 
 
 class TopologyError(StreamsError):
@@ -32,10 +32,10 @@ class CallCancelled(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ErrorContext:
-    """The source record during which an error was raised.
+    """Describes the input record that was being processed when an error was raised.
 
-    A punctuator has none: the topic is None, partition and offset are -1. For an update that a
-    cache held back, key and value are None.
+    In a punctuator there is no such record, so the topic is None, and the partition and offset are
+    -1. For an update that a cache delayed, the key and the value are None.
     """
 
     task_id: str
@@ -94,7 +94,7 @@ def log_and_continue(_context: ErrorContext, _error: Exception) -> Response:
 
 
 def as_failure(error: BaseException) -> Exception:
-    """An exception as it is, and a cancellation as an ordinary error of its record."""
+    """Return an `Exception` unchanged, and turn a cancellation into `CallCancelled`."""
     if isinstance(error, Exception):
         return error
     failure = CallCancelled("something that the step waited for was cancelled")
@@ -110,7 +110,11 @@ def is_exhaustion(error: BaseException) -> bool:
 
 
 def dead_letter_headers(context: ErrorContext, error: Exception) -> Headers:
-    """The record's own headers, then those that Java adds to a dead letter, and its timestamp."""
+    """Return the headers of a dead-letter record.
+
+    They are the original record's headers, the error headers that Java adds, and the original
+    timestamp.
+    """
     kind = type(error)
     added = {
         "exception": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),

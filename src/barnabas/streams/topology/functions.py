@@ -15,25 +15,26 @@ from barnabas.streams.topology.names import check_function
 Function: TypeAlias = Callable[..., Any]
 
 NEVER_RUN: Final = frozenset({CoroutineType, AsyncGeneratorType})
-"""The types of results whose work has not begun, unlike that of a future."""
+"""The result types of async functions that do nothing until awaited. A future is not one."""
 _MUTATORS: Final = frozenset(
     {"add", "append", "discard", "extend", "insert", "remove", "sort", "subtract", "update"}
 )
 
 
 def is_async(function: object) -> bool:
-    """Whether it is an `async def`, or an object whose `__call__` is."""
+    """Whether `function` is an `async def`, or an object whose `__call__` is one."""
     return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
         type(function).__call__
     )
 
 
 def check_arity(what: str, function: Function, parameters: str) -> None:
-    """Raise `TypeError` unless it is a function that takes `parameters`, such as "key, value"."""
+    """Raise `TypeError` unless `function` accepts `parameters`, such as "key, value"."""
     check_function(what, function)
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):  # Many built-in functions have none.
+    except (TypeError, ValueError):
+        # Many built-in functions have no signature.
         return
     try:
         signature.bind(*parameters.replace(",", " ").split())
@@ -64,14 +65,14 @@ def refuse_coroutine(what: str, result: Any, remedy: str = "") -> NoReturn:
 
 
 def finished(what: str, result: Any) -> Any:
-    """The result of a user's function. Raises `ProgramError` if it is a coroutine."""
+    """Return the result of a user's function, or raise `ProgramError` if it is a coroutine."""
     if type(result) in NEVER_RUN:
         refuse_coroutine(what, result)
     return result
 
 
 def plain(what: str, function: Function, parameters: str) -> Function:
-    """`function` after `check_sync`, wrapped so that it also refuses to return a coroutine."""
+    """Check `function` with `check_sync`, and wrap it to raise if it returns a coroutine."""
     check_sync(what, function, parameters)
 
     def call(*arguments: Any) -> Any:
@@ -84,10 +85,12 @@ def plain(what: str, function: Function, parameters: str) -> Function:
 
 
 def folding(what: str, function: Function, parameters: str) -> Function:
-    """A function that returns the new aggregate, after `check_sync`.
+    """Check a user's function that returns a new aggregate, and guard against a missing `return`.
 
-    None deletes the key, so a function that lacks its `return` would delete every key in silence.
-    Only a function that looks like that is wrapped. The store refuses a coroutine.
+    An aggregate of None deletes its key, so a function that lacks its `return` would silently
+    delete every key. If the function's code looks like that, it is wrapped to raise `ProgramError`
+    for None. Other functions are returned unwrapped. No check for coroutines is needed here,
+    because the store rejects them.
     """
     check_sync(what, function, parameters)
     if not _may_lack_return(function):
@@ -106,13 +109,15 @@ def folding(what: str, function: Function, parameters: str) -> Function:
 
 
 def _may_lack_return(function: Function) -> bool:
+    """Whether the function's code suggests that its author forgot to return a value."""
     function = getattr(function, "__func__", function)
     if not isinstance(function, FunctionType):
         return False
     code = list(dis.get_instructions(function))
     returns = [i for i, each in enumerate(code) if each.opname.startswith("RETURN_")]
     sources = [code[i] if code[i].opname == "RETURN_CONST" else code[i - 1] for i in returns]
-    if function.__name__ == "<lambda>":  # such as: lambda key, value, seen: seen.append(value)
+    # Look for a lambda such as `lambda key, value, seen: seen.append(value)`.
+    if function.__name__ == "<lambda>":
         branches = any("JUMP" in each.opname for each in code[-3:])
         calls = all(each.opname.startswith("CALL") for each in sources) and not branches
         methods = [each.argval for each in code if each.opname in ("LOAD_METHOD", "LOAD_ATTR")]

@@ -14,20 +14,23 @@ if TYPE_CHECKING:
     from barnabas.streams.topology.engine.task import Wiring
 
 Step: TypeAlias = Callable[[Any, Any, int], object]
-"""Takes a record's key, value and timestamp. After a table's node the value is a `Change`."""
+"""The function that a node runs for each record. It takes the key, value and timestamp.
+
+Downstream of a table's node, the value is a `Change`.
+"""
 
 Operator: TypeAlias = Callable[["Wiring"], Step]
 """Makes a node's step for one task."""
 
 Partitioner: TypeAlias = Callable[[str, Any, Any, int], int | Iterable[int] | None]
-"""(topic, key, value, partition count) to a partition, several, or None for the default."""
+"""Maps (topic, key, value, partition count) to a partition, several, or None for the default."""
 
 
 class Meaning(NamedTuple):
-    """What a step computes. A deployment uses it to recognize the state of the last one."""
+    """What a step computes. A new deployment uses this to recognise the step's old state."""
 
     role: str = ""
-    """Such as "filter" or "count"."""
+    """The kind of step, such as "filter" or "count"."""
     function: object = None
     """The user's function, or a tuple of functions and parameters."""
     windows: object = None
@@ -35,18 +38,21 @@ class Meaning(NamedTuple):
 
 @dataclass(eq=False, kw_only=True)
 class Node:
-    """A vertex. Records go to its children in the order in which they were added."""
+    """A node of the topology. Its children receive each record in the order they were added."""
 
     name: str
     parents: list[Node] = field(default_factory=list, repr=False)
     children: list[Node] = field(default_factory=list, repr=False)
     code: str = field(default="", repr=False)
-    """The hash of its functions. It is taken once, since their variables change as they run."""
+    """The hash of the node's functions.
+
+    It is computed only once, because the functions' variables change as they run.
+    """
 
 
 @dataclass(eq=False, kw_only=True)
 class SourceNode(Node):
-    """Reads topics."""
+    """A node that reads topics."""
 
     topics: tuple[str | re.Pattern[str], ...]
     key: Any = None
@@ -54,14 +60,14 @@ class SourceNode(Node):
     timestamp_extractor: TimestampExtractor | None = None
     offset_reset: str | None = None
     writer: SinkNode | None = None
-    """The sink of the repartition topic that this reads."""
+    """The sink that writes this source's topic, if that is a repartition topic."""
     is_global: bool = False
     is_table: bool = False
 
 
 @dataclass(eq=False, kw_only=True)
 class ProcessorNode(Node):
-    """Runs an operator."""
+    """A node that runs an operator."""
 
     operator: Operator
     meaning: Meaning = field(default=Meaning(), repr=False)
@@ -69,23 +75,26 @@ class ProcessorNode(Node):
     late: bool = False
     """Whether it receives its parents' late records instead of their results."""
     needs_every_update: bool = False
-    """Whether its results would change if a cache upstream merged or delayed updates."""
+    """Whether the node's results would change if an upstream cache merged or delayed updates."""
     emits_final_results: bool = False
-    """Whether its results are the same however many updates a cache upstream merges."""
+    """Whether the node emits only final results, so that upstream caches may merge updates."""
     fills_table: bool = False
     is_user_processor: bool = False
     looks_up: Node | None = field(default=None, repr=False)
-    """In a stream's join with a table, the node of the table."""
+    """For a stream-table join, the node of the table that it looks up."""
     maps_batches: bool = False
     holds: bool = False
     """Whether it holds results back until the watermark has passed them."""
     order: Literal["nothing", "updates", "results"] = "nothing"
-    """What depends on the order of its records: its final results, or only those on the way."""
+    """What depends on the order in which the node gets its records.
+
+    "results" means its final results. "updates" means only the intermediate updates that it emits.
+    """
 
 
 @dataclass(eq=False, kw_only=True)
 class SinkNode(Node):
-    """Writes to a topic."""
+    """A node that writes to a topic."""
 
     topic: str | Callable[[Any, Any], str]
     key: Any = None
@@ -95,11 +104,14 @@ class SinkNode(Node):
     partitions: int | None = None
     keeps_null_keys: bool = True
     subtracts: bool = False
-    """Whether its records take a table's old rows out of their groups, which must not repeat."""
+    """Whether its records subtract old rows from a table's groups, and so must not be repeated."""
 
 
 def ancestors(nodes: Iterable[Node], stop: Callable[[Node], bool] = lambda _: False) -> set[Node]:
-    """The nodes before these, also across repartition topics, up to those where `stop` holds."""
+    """Return the nodes upstream of `nodes`, following repartition topics too.
+
+    The search neither includes nor passes a node for which `stop` is true.
+    """
     found: set[Node] = set()
     pending = list(nodes)
     while pending:
@@ -112,7 +124,7 @@ def ancestors(nodes: Iterable[Node], stop: Callable[[Node], bool] = lambda _: Fa
 
 
 def descendants(node: Node) -> set[Node]:
-    """The nodes behind it in its own task."""
+    """Return the nodes downstream of `node` in the same sub-topology."""
     found: set[Node] = set()
     pending = [node]
     while pending:
@@ -123,7 +135,7 @@ def descendants(node: Node) -> set[Node]:
 
 
 def route_by(partitioner: Partitioner | None) -> Callable[[str, Any, Any], Route] | None:
-    """A sink's `route` for a user's partitioner."""
+    """Convert a user's partitioner into a sink's `route` function."""
     if partitioner is None:
         return None
     return lambda topic, key, value: lambda count: partitioner(topic, key, value, count)

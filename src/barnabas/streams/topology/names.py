@@ -13,7 +13,7 @@ _LEGAL: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
 
 
 def check_name(what: str, name: object) -> None:
-    """Raise `TopologyError` unless it could name a topic."""
+    """Raise `TopologyError` unless `name` is valid as a topic name."""
     if not isinstance(name, str) or not _LEGAL.fullmatch(name):
         raise TopologyError(
             f"{what} must be 1 to 249 of the characters A-Z a-z 0-9 . _ -, not {name!r}."
@@ -30,6 +30,6 @@ def check_options(given: Iterable[str], known: Collection[str]) -> None:
 
 
 def check_function(what: str, function: object) -> None:
-    """Raise `TypeError` unless it can be called."""
+    """Raise `TypeError` unless `function` is callable."""
     if not callable(function):
         raise TypeError(f"{what} must be a function, not {function!r}.")

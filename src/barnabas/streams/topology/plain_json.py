@@ -1,4 +1,4 @@
-"""Shortcuts for `Json()` without a class, with the same results."""
+"""Faster encoding and decoding for a `Json()` serde that has no class. The results are the same."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ _decode: Final = msgspec.json.Decoder(float_hook=Shortcut(float, float_or_decima
 
 
 def encoder(checked: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
-    """`checked` reads each value back. Only compiled code looks at its types in less time."""
+    """Return a faster equivalent of the encoder `checked`, which verifies by parsing its output.
+
+    The faster encoder inspects the value's types instead, and leaves only unusual values to
+    `checked`. That saves time only in a compiled build, so other builds use `checked` itself.
+    """
     return cast("Callable[[Any], bytes]", Shortcut(encode, checked).write) if COMPILED else checked
 
 
 def decode_all(texts: Sequence[bytes]) -> list[Any]:
-    """The value of each."""
+    """Parse each JSON text. If the fast decoder fails on any, use the serde's own for all."""
     try:
         return list(map(_decode, texts))
     except (msgspec.DecodeError, RecursionError):

@@ -23,7 +23,7 @@ class InternalTopic:
     name: str
     configs: Mapping[str, str]
     partitions: int | None = None
-    """The count that the user asked for, if any."""
+    """The partition count that the user requested, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class InputSource:
     topic: str | re.Pattern[str]
     node: str
     offset_reset: str | None = None
-    """A value of `auto.offset.reset`; None: the application's."""
+    """The source's `auto.offset.reset`. None uses the application's setting."""
 
     def matches(self, topic: str) -> bool:
         """Whether this source reads the topic."""
@@ -48,53 +48,59 @@ class SubTopology:
 
     id: int
     sources: tuple[InputSource, ...]
-    """Repartition topics too, by their full names."""
+    """The topics that it reads, including repartition topics by their full names."""
     sink_topics: tuple[str, ...]
-    """Repartition topics too; not the topics that a function names."""
+    """The topics that it writes, including repartition topics, but not those a function chooses."""
     stores: Mapping[str, StoreSpec]
     changelogs: Mapping[str, InternalTopic]
-    """By store name. A store without logging has none."""
+    """The changelog of each store, by store name. A store without logging has no entry."""
     nodes: tuple[Node, ...] = field(repr=False)
-    """Parents before children."""
+    """The nodes, with parents before their children."""
     eager_stores: frozenset[str] = frozenset()
     """Stores whose cache is flushed after each record, because a later step needs every update."""
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """A plan applied to the topics of a cluster."""
+    """The tasks and partition counts that a plan has, given the topics of a particular cluster."""
 
     source_topics: Mapping[int, tuple[str, ...]]
-    """By sub-topology, with patterns resolved."""
+    """The source topics of each sub-topology, with patterns resolved."""
     tasks: Mapping[int, int]
     """The number of tasks of each sub-topology."""
     partitions: Mapping[str, int]
-    """Of each source, repartition and changelog topic.
+    """The partition count of each source, repartition and changelog topic.
 
-    0 for an internal topic whose count follows from a pattern that matches nothing yet.
+    It is 0 for an internal topic whose count depends on a pattern that matches no topic yet.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class TopologyPlan:
-    """A topology under an application id. Made by `Topology.plan`."""
+    """A topology divided into sub-topologies, with topic names for one application id.
+
+    `Topology.plan` makes it.
+    """
 
     application_id: str
     subtopologies: Mapping[int, SubTopology]
     global_subtopologies: Mapping[int, SubTopology]
-    """Each has one source topic and one store, and no changelog."""
+    """The global stores' sub-topologies. Each has one source topic, one store and no changelog."""
     repartition_topics: Mapping[str, InternalTopic]
     copartition_groups: tuple[frozenset[str], ...]
-    """Names of source nodes whose topics must have equal partition counts."""
+    """Sets of source node names. The topics of one set must have equal partition counts."""
     named_stores: frozenset[str] = frozenset()
-    """Names given with `store=`. They count as the user's even if they look generated."""
+    """The names given with `store=`. They count as user-chosen even if they look generated."""
     stored_names: Mapping[str, str] = field(default_factory=dict)
-    """The stores whose generated name was different when they were first deployed."""
+    """Maps a store's generated name to the name it had when first deployed, where those differ."""
     new_filters: frozenset[str] = frozenset()
-    """The table filters whose outputs may hold rows that an earlier deployment let pass."""
+    """The table filters that are new or changed since an earlier deployment.
+
+    Their outputs may still have rows that the earlier deployment let through.
+    """
 
     def stored_name(self, store: str) -> str:
-        """The name of a store in its changelog, its directory and committed metadata."""
+        """Return the name of a store in its changelog, its directory and committed metadata."""
         return self.stored_names.get(store, store)
 
     @property
@@ -109,9 +115,10 @@ class TopologyPlan:
         return {**self.repartition_topics, **{log.name: log for log in logs}}
 
     def layout(self, partitions: Mapping[str, int]) -> Layout:
-        """Derive tasks and internal partition counts from those of the cluster's topics.
+        """Derive the tasks and the internal topics' partition counts from the cluster's topics.
 
-        Raises `TopologyError` for a missing source topic, or inputs that are not co-partitioned.
+        `partitions` has the partition count of each existing topic. Raises `TopologyError` for a
+        missing source topic, or for inputs that are not co-partitioned.
         """
         by_node = self._resolve(partitions)
         topics = {
@@ -132,12 +139,14 @@ class TopologyPlan:
                     "before the join, or create the topics with equal counts."
                 )
             counts |= dict.fromkeys(group, max(fixed.values())) if fixed else {}
-        # A repartition topic keeps its count when an input grows, so that no key moves.
+        # An existing repartition topic keeps its partition count when an input gets more
+        # partitions, so that no key moves to another task.
         for group in (*groups, *({name} for name in internal)):
             if group.isdisjoint(counts) and (existing := group & partitions.keys()):
                 counts |= dict.fromkeys(group, max(partitions[topic] for topic in existing))
         derived = [name for name in internal if name not in counts]
-        for _ in derived:  # Each pass carries a count over one more repartition topic.
+        # Each pass propagates the partition counts across one more repartition topic.
+        for _ in derived:
             for sub in self.subtopologies.values():
                 widest = max((counts.get(topic, 0) for topic in topics[sub.id]), default=0)
                 for name in set(sub.sink_topics).intersection(derived):

@@ -56,7 +56,7 @@ class Record(Generic[K, V]):
 
 
 class RecordMetadata(NamedTuple):
-    """Where the input record in process was read."""
+    """The topic, partition and offset of the current input record."""
 
     topic: str
     partition: int
@@ -99,7 +99,8 @@ class ProcessorContext(Generic[KOut, VOut]):
         resumed = min(task.saved.stream_time, task.saved.watermark)
         name = f"processor-{len(task.closers)}:time"
         self._watermark = task.watermarks.at([wiring.node], task.saved.get(name, resumed))
-        self._watermark.sources += task.watermarks.sources.values()  # Any input fires punctuators.
+        # Punctuators follow all inputs of the task, not only those upstream of this processor.
+        self._watermark.sources += task.watermarks.sources.values()
         self._watermark.fire = self._request_punctuation
         task.counters[name] = lambda: self._watermark.time
 
@@ -131,7 +132,7 @@ class ProcessorContext(Generic[KOut, VOut]):
 
     @property
     def system_time_ms(self) -> int:
-        """The wall clock when this batch began."""
+        """The wall-clock time at which the task began to process the current batch of records."""
         return self._task.now_ms
 
     def forward(self, record: Record[KOut, VOut], to: str | None = None) -> None:
@@ -191,7 +192,7 @@ class ProcessorContext(Generic[KOut, VOut]):
         *,
         start_ms: int | None = None,
     ) -> Schedule:
-        """Call a function periodically, until the result's `cancel()`.
+        """Call a function periodically, until `cancel()` is called on the returned object.
 
         Args:
             interval: The time between calls. Missed calls are skipped.
@@ -211,7 +212,7 @@ class ProcessorContext(Generic[KOut, VOut]):
         return self._task.schedule(self._wiring.name, every, watermark, punctuator, start_ms)
 
     def commit(self) -> None:
-        """Ask for a commit soon."""
+        """Request a commit. It happens soon, but not during this call."""
         self._task.commit_requested = True
 
 
@@ -264,7 +265,7 @@ class ValueTransformer(Generic[K, V, VOut]):
     context: ProcessorContext[Any, Any]
 
     def init(self, context: ProcessorContext[Any, Any]) -> None:
-        """Get stores from `context`. It is called, and fails, as `Processor.init`."""
+        """Get stores from `context`. Calls and errors are handled as for `Processor.init`."""
 
     def transform(self, key: K, value: V | None) -> VOut | None:
         """Return the new value of `key`, or None to delete it. `value` is None for a delete.
@@ -279,7 +280,7 @@ class ValueTransformer(Generic[K, V, VOut]):
 
 
 def check_supplier(supplier: object) -> None:
-    """Raise `TypeError` unless it can make one instance per task."""
+    """Raise `TypeError` unless `supplier` can be called, to make one instance per task."""
     if not callable(supplier):
         raise TypeError(
             f"Pass the class {type(supplier).__name__}, or a function that returns a new instance: "
@@ -288,7 +289,7 @@ def check_supplier(supplier: object) -> None:
 
 
 def instantiate(supplier: Callable[[], Any], wiring: Wiring) -> Any:
-    """A processor or transformer for this task. Its `init` runs once all nodes exist."""
+    """Create a processor or transformer for this task. Its `init` runs once all nodes are built."""
     try:
         instance = finished("A processor's supplier", supplier())
     except StreamsError:
@@ -303,7 +304,7 @@ def instantiate(supplier: Callable[[], Any], wiring: Wiring) -> Any:
 
 
 def run_processor(supplier: Callable[[], Any], fixed_key: bool = False) -> Operator:
-    """The operator of a user's processor."""
+    """Return the operator that runs a user's `Processor`. `fixed_key` forbids changing the key."""
     check_supplier(supplier)
 
     def build(wiring: Wiring) -> Step:

@@ -1,6 +1,7 @@
 """The tuples that pass through the engine's loops. Always unpack them into names.
 
-They are aliases, since a `NamedTuple` is built by a Python call and these are built per record.
+They are plain tuples with type aliases. A `NamedTuple` costs a Python call to create, and these are
+created for every record.
 """
 
 from __future__ import annotations
@@ -18,16 +19,19 @@ A row with a negative timestamp is not processed. `error` is set if it could not
 """
 
 Stored: TypeAlias = tuple[bytes, bytes | None]
-"""The key and value of a record that comes out of a store, and not straight from an input."""
+"""The serialized key and value of a record that comes from a store instead of an input."""
 
 Origin: TypeAlias = tuple[str | None, Row, Headers, Stored | None]
-"""The record in process, kept by a step that finishes it later."""
+"""A saved copy of the task's current record: its topic, row, headers and `Stored` bytes.
+
+A step that finishes a record later restores it with `Task.enter`.
+"""
 
 Entry: TypeAlias = tuple[Any, int]
 """A store's value and its timestamp."""
 
 Change: TypeAlias = tuple[Any, Any, bool]
-"""A table's update: the new value, the old one, and whether the new one is the latest version."""
+"""A table's update: the new value, the old value, and whether this is the row's latest version."""
 
 OFFSET: Final = 0
 """The index of a row's offset."""

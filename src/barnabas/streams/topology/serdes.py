@@ -57,7 +57,7 @@ class Serde(Protocol[T]):
 
 
 def check_serde(argument: str, serde: object) -> None:
-    """Raise `TypeError` unless it is a serde or None."""
+    """Raise `TypeError` unless `serde` is a serde object or None."""
     if isinstance(serde, type):
         name = serde.__name__
         hint = f"{name}()" if hasattr(serde, "serialize") else "String() or Json()"
@@ -67,14 +67,14 @@ def check_serde(argument: str, serde: object) -> None:
 
 
 class WrappingSerde:
-    """A serde around another. If that is None, a topology uses its default serde."""
+    """A serde that wraps another. If `inner` is None, a topology uses its default serde instead."""
 
     def __init__(self, inner: Serde[Any] | None) -> None:
         check_serde("inner", inner)
         self.inner = inner
 
     def wrap(self, inner: Codec) -> Codec:
-        """This serde's functions, given those of the inner one."""
+        """Return this serde's codec, given the codec of the `inner` serde."""
         raise NotImplementedError
 
     def serialize(self, value: Any, context: Context, /) -> bytes:
@@ -82,17 +82,17 @@ class WrappingSerde:
         return bind(self, TaskConfig(), context.topic, context.part).encode(value)
 
     def deserialize(self, data: bytes, context: Context, /) -> Any:
-        """See `Serde`."""
+        """Return the value in `data`. `context` is passed to the inner serde."""
         return bind(self, TaskConfig(), context.topic, context.part).decode(data)
 
 
 class WindowedSerde(WrappingSerde, Generic[T]):
-    """The inner key's bytes, then the window's."""
+    """The base class of serdes for windowed keys: the key, then a suffix for the window."""
 
     suffix_bytes: int
 
     def wrap(self, inner: Codec) -> Codec:
-        """Return this serde's functions, given those of the `inner` one."""
+        """Return this serde's codec, given the codec of the `inner` serde."""
         return Codec(
             lambda value: inner.encode(value.key) + self.suffix(value),
             lambda data: self.window(inner.decode(data[: -self.suffix_bytes]), data),
@@ -104,11 +104,11 @@ class WindowedSerde(WrappingSerde, Generic[T]):
         return result
 
     def suffix(self, value: Windowed[T]) -> bytes:
-        """The window's bytes."""
+        """Return the bytes that identify the window of `value`."""
         raise NotImplementedError
 
     def window(self, key: T, data: bytes) -> Windowed[T]:
-        """The key in the window that `data` ends with."""
+        """Combine `key` with the window that is encoded at the end of `data`."""
         raise NotImplementedError
 
 
@@ -117,8 +117,8 @@ class TimeWindowedSerde(WindowedSerde[T]):
 
     Args:
         inner: The key's serde. None is the application's default.
-        size: The windows' size, which is not in the bytes, or the `LocalDayWindows`. None is an
-            unlimited window.
+        size: The windows' size, which the bytes do not include. For daily windows pass the
+            `LocalDayWindows`, and for an unlimited window pass None.
 
     Example:
         builder.stream("hourly", key=TimeWindowedSerde(String(), timedelta(hours=1)))
@@ -132,11 +132,11 @@ class TimeWindowedSerde(WindowedSerde[T]):
         self._size_ms = FOREVER if size is None or self._days else millis("size", size)
 
     def suffix(self, value: Windowed[T]) -> bytes:
-        """Return the bytes of the window of `value`."""
+        """Return the bytes that identify the window of `value`."""
         return INT64.pack(value.start_ms)
 
     def window(self, key: T, data: bytes) -> Windowed[T]:
-        """Return `key` in the window that `data` ends with."""
+        """Combine `key` with the window that is encoded at the end of `data`."""
         (start,) = INT64.unpack(data[-8:])
         if self._days is not None:
             return Windowed(key, *self._days.bounds(start))
@@ -156,11 +156,11 @@ class SessionWindowedSerde(WindowedSerde[T]):
     suffix_bytes = 16
 
     def suffix(self, value: Windowed[T]) -> bytes:
-        """Return the bytes of the window of `value`."""
+        """Return the bytes that identify the window of `value`."""
         return TWO_INT64.pack(value.end_ms, value.start_ms)
 
     def window(self, key: T, data: bytes) -> Windowed[T]:
-        """Return `key` in the window that `data` ends with."""
+        """Combine `key` with the window that is encoded at the end of `data`."""
         end, start = TWO_INT64.unpack(data[-16:])
         return Windowed(key, start, end)
 
@@ -172,15 +172,15 @@ class Codec:
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
     serde: Any = None
-    """Set if the serde may look at headers, which `encode` and `decode` do not give it."""
+    """The serde itself, if it may need a record's headers. `encode` and `decode` pass it none."""
     is_json: bool = False
     keeps_field_order: bool = False
-    """Whether equal dicts get other bytes if their fields are in another order."""
+    """Whether equal dicts get different bytes if their fields are in a different order."""
     is_plain_json: bool = False
-    """Whether `plain_json` applies."""
+    """Whether the serde is a `Json()` with no class or options, so that `plain_json` applies."""
 
     def load_all(self, column: Sequence[Any]) -> list[Any]:
-        """`load` of each."""
+        """Decode a column of values, keeping each None as None."""
         if not all(column):
             return list(map(self.load, column))
         return (
@@ -188,11 +188,11 @@ class Codec:
         )
 
     def dump(self, value: Any) -> bytes | None:
-        """`encode`, with None for None."""
+        """Encode a value. None stays None."""
         return None if value is None else self.encode(value)
 
     def load(self, data: bytes | None) -> Any:
-        """`decode`, with None for None."""
+        """Decode a value. None stays None."""
         return None if data is None else self.decode(data)
 
 
@@ -217,9 +217,10 @@ def _key_as_read(serde: Json[Any], topic: str) -> Callable[[Any], bytes]:
 
 
 def bind(serde: Any, config: TaskConfig, topic: str, part: Part, *, output: bool = False) -> Codec:
-    """The functions of a serde, or of the default serde if it is None.
+    """Bind a serde to a topic's keys or values. If `serde` is None, bind the default serde.
 
-    `output`: for a topic that other programs read.
+    `output` is True for a topic that other programs read. Its values are never written in the old
+    format of `KeysAsRead`.
     """
     if serde is None:
         serde = config.default_key_serde if part == "key" else config.default_value_serde

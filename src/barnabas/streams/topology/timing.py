@@ -1,7 +1,18 @@
-"""What a topology's shape says about time: which tasks sort, and which input waits for which.
+"""Derives from a topology's shape which tasks sort their input, and which input waits for which.
 
-A task takes its inputs in order of time, so each waits for the others. An input cannot wait for a
-repartition topic that it feeds itself, as in a foreign-key join. It then runs ahead of that topic.
+It covers three subjects.
+
+Sorting. A repartition topic interleaves the records of several tasks, out of order. Sorting them
+(`engine/sorter.py`) delays them, so a sub-topology sorts only if a step's results can depend on the
+order. The sub-topologies between the inputs and that step then sort too.
+
+Waiting. A task takes its inputs in order of time, so normally each input waits for all the others.
+But an input cannot wait for a repartition topic that it feeds itself, as in a foreign-key join,
+because that would deadlock. Such an input runs ahead of the topic. Where waits would form a cycle,
+`_add_waits` decides which of them to keep.
+
+Idleness. An idle input follows the time of the streams that it is joined or merged with (`peers`),
+so that it does not hold their results back.
 """
 
 from __future__ import annotations
@@ -30,18 +41,18 @@ _OWN_TABLE: Final = (
 
 
 def sources_of(node: Node) -> set[SourceNode]:
-    """The sources in its own task from which a node gets records."""
+    """Return the sources in the node's own sub-topology from which it gets records."""
     before = ancestors([node], lambda each: isinstance(each, SinkNode))
     return {each for each in (node, *before) if isinstance(each, SourceNode)}
 
 
 def is_held_back(node: Node) -> bool:
-    """Whether a step before it, in any task, holds results back."""
+    """Whether any step upstream of the node, in any sub-topology, holds results back."""
     return any(each.holds for each in processors(ancestors([node])))
 
 
 def processors(nodes: Iterable[Node]) -> list[ProcessorNode]:
-    """Those that are neither sources nor sinks."""
+    """Return the processor nodes among `nodes`, leaving out sources and sinks."""
     return [node for node in nodes if isinstance(node, ProcessorNode)]
 
 
@@ -54,7 +65,7 @@ def _is_repartitioned(node: ProcessorNode) -> bool:
 
 
 class Timing:
-    """See the module. Without `sorts`, no task sorts."""
+    """The ordering and waiting rules of one plan. If `sorts` is False, no task sorts its input."""
 
     def __init__(self, plan: TopologyPlan, *, sorts: bool) -> None:
         self._application_id = plan.application_id
@@ -70,13 +81,13 @@ class Timing:
             for source in self._before[table] - self._before[node]
             if isinstance(source, SourceNode)
         }
-        """The sources that fill a table, and not the stream that looks it up."""
+        """The sources that feed the table side of a stream-table join, but not its stream side."""
         self.sorted = self._with_writers(lambda node: sorts and self._needs_order(node))
-        """The sub-topologies that process their repartition topics in order of time."""
+        """The ids of the sub-topologies that process their repartition topics in order of time."""
         self.timed = self.sorted | self._with_writers(self._reads_time)
-        """The sub-topologies that need the watermarks of their repartition topics."""
+        """The ids of the sub-topologies that need the watermarks of their repartition topics."""
         self.waits: dict[SourceNode, set[SourceNode]] = {source: set() for source in self.sources}
-        """For each source, those of its task whose earlier records go first."""
+        """For each source, the other sources of its task whose earlier records it must wait for."""
         self._lookups = [
             (node, stream, rows)
             for node, table in lookups
@@ -89,7 +100,7 @@ class Timing:
             for source in self.sources
             if not source.writer and any(source not in self.waits[s] for s in self.siblings(source))
         }
-        """The inputs that another source of their task runs ahead of."""
+        """The sources of input topics that another source of the same task does not wait for."""
 
     def check(self) -> None:
         """Raise `TopologyError` for a join whose stream cannot wait for its table."""
@@ -98,7 +109,7 @@ class Timing:
                 raise TopologyError(_OWN_TABLE.format(join=node.name))
 
     def topic(self, node: SourceNode | SinkNode) -> str:
-        """A repartition topic's full name, or an input's first topic or pattern."""
+        """Return a repartition topic's full name, or an input's first topic or pattern."""
         if isinstance(node, SinkNode):
             return f"{self._application_id}-{node.topic}"
         if node.writer is not None:
@@ -106,17 +117,20 @@ class Timing:
         return min(each if isinstance(each, str) else each.pattern for each in node.topics)
 
     def sorts(self, source: SourceNode) -> bool:
-        """Whether it reads a repartition topic in order of time."""
+        """Whether the source reads a repartition topic that its task sorts by time."""
         return source.writer is not None and self.sub_of[source].id in self.sorted
 
     def siblings(self, source: SourceNode) -> list[SourceNode]:
-        """The other sources of its sub-topology."""
+        """Return the other sources of the same sub-topology."""
         sub = self.sub_of[source]
         return [each for each in self.sources if self.sub_of[each] is sub and each is not source]
 
     @cached_property
     def peers(self) -> dict[SourceNode, set[SourceNode]]:
-        """For each source, the input streams that it meets. It follows them while it is idle."""
+        """For each source, the input streams that it is joined or merged with downstream.
+
+        While the source is idle, its watermark follows theirs.
+        """
         streams = {each for each in self.sources if not (each.writer or each.is_table)}
         found: dict[SourceNode, set[SourceNode]] = {source: set() for source in self.sources}
         for node in self.sub_of:
@@ -128,7 +142,7 @@ class Timing:
 
     @cached_property
     def restamping(self) -> dict[Node, str]:
-        """The user's steps that may set timestamps, with their names in their tasks' commits."""
+        """The user's steps that may change timestamps, with their names in commit metadata."""
         names: dict[Node, str] = {}
         for sub in self._subs:
             owners: list[str] = []
@@ -144,15 +158,15 @@ class Timing:
         return bool(self.sorted) or any(map(self._reads_time, processors(self.sub_of)))
 
     def feeds_watermark(self, node: Node) -> bool:
-        """Whether a later step, in any task, reads the watermark."""
+        """Whether a step downstream of the node, in any sub-topology, reads the watermark."""
         return any(node in self._before[n] and self._reads_time(n) for n in processors(self.sub_of))
 
     def waits_for_time(self, source: SourceNode) -> bool:
-        """Whether its task can have results or expiry that only a later watermark brings."""
+        """Whether a step downstream of the source emits or expires data as time advances."""
         return any(n.holds or self.expires(n) for n in processors(descendants(source)))
 
     def expires(self, node: ProcessorNode) -> bool:
-        """Whether it fills a table with a time to live, or reads another step's windows."""
+        """Whether the node fills a table with a time to live, or reads another step's windows."""
         specs = [self.sub_of[node].stores[name] for name in node.stores]
         if node.fills_table or node.is_user_processor or node.meaning.windows:
             return any(spec.ttl_ms is not None for spec in specs)
@@ -165,7 +179,7 @@ class Timing:
         return set(self.sources).intersection(ancestors(steps))
 
     def is_behind_cache(self, node: Node) -> bool:
-        """Whether updates for it can wait in a cache of its task until the next flush."""
+        """Whether updates for the node can wait in a cache of its task until the next flush."""
         sub = self.sub_of[node]
         tables = (
             n for n in processors(self._before[node].intersection(sub.nodes)) if n.fills_table
@@ -173,7 +187,7 @@ class Timing:
         return any(not sub.eager_stores.issuperset(table.stores) for table in tables)
 
     def needs_history(self, node: Node) -> bool:
-        """Whether a later step needs each update of this one, in order of time."""
+        """Whether a downstream step needs every update of the node, in order of time."""
         needy = (n for n in processors(self.sub_of) if n.needs_every_update or n.is_user_processor)
         return any(node in self._before[n] and self.sub_of[n].id in self.sorted for n in needy)
 
@@ -186,8 +200,12 @@ class Timing:
         return timed or node.holds or node.is_user_processor
 
     def _needs_order(self, node: ProcessorNode) -> bool:
-        """Behind a step that holds results back, sorting delays all records by as much. It is
-        left out there for steps whose final results are the same in any order."""
+        """Whether the node needs its records sorted by time.
+
+        Downstream of a step that holds results back, sorting would delay all records for as long as
+        that step does. So in that position, a node does without sorting if its final results are
+        the same in any order.
+        """
         sub: SubTopology = self.sub_of[node]
         if node.order == "results" or node.is_user_processor or node.looks_up:
             return True
@@ -198,7 +216,11 @@ class Timing:
         return node.order == "updates" and not is_held_back(node)
 
     def _with_writers(self, wanted: Callable[[ProcessorNode], bool]) -> frozenset[int]:
-        """The sub-topologies with such a step behind a repartition, and those on the way there."""
+        """Return the ids of the sub-topologies that have a `wanted` step after a repartition.
+
+        The result also includes each sub-topology further upstream that itself reads a repartition
+        topic.
+        """
         steps = [n for n in processors(self.sub_of) if _is_repartitioned(n) and wanted(n)]
         found: set[int] = set()
         new = {self.sub_of[node].id for node in steps}
@@ -209,7 +231,7 @@ class Timing:
         return frozenset(found)
 
     def _subscriptions(self) -> Iterator[tuple[SourceNode, SourceNode]]:
-        """The sources of each foreign-key join's right table, with that of its subscriptions."""
+        """For each foreign-key join, yield (right table's source, subscription topic's source)."""
         for source in self.sources:
             senders = processors(source.writer.parents if source.writer else ())
             if any(node.meaning.role == "foreign key" for node in senders):
@@ -219,14 +241,23 @@ class Timing:
                         yield from ((rows, source) for rows in self._in_order(sources_of(node)))
 
     def right_table_runs_ahead(self, responder: Node) -> bool:
-        """Whether it cannot wait for the subscriptions, as when a table is joined with itself."""
+        """Whether a foreign-key join's right table cannot wait for the join's subscriptions.
+
+        That happens when a table is joined with itself, for example.
+        """
         own = sources_of(responder)
         return any(s in own and s not in self.waits[rows] for rows, s in self._subscriptions())
 
     def _add_waits(self) -> None:
-        """Streams wait for tables first, and tables for subscriptions. Then each for all it can.
+        """Fill `waits`. In a sub-topology that sorts, leave out each wait that would deadlock.
 
-        Those that feed their own task come last: whatever they wait for has to run ahead too.
+        Waits that are added earlier take priority:
+
+        1. A stream waits for the tables that it looks up.
+        2. The right table of a foreign-key join waits for the subscriptions.
+        3. Each source waits for all other sources of its task. Sources that feed their own task
+           through a repartition topic come last, because whatever they wait for has to run ahead
+           too.
         """
         feeding = {s for s in self.sources for each in self.siblings(s) if s in self._before[each]}
         sources = sorted(self.sources, key=feeding.__contains__)
@@ -238,7 +269,7 @@ class Timing:
                 self.waits[source].add(other)
 
     def _depends(self, source: SourceNode, on: SourceNode) -> bool:
-        """Whether it waits for records that another source has to send through a topic."""
+        """Whether `source` waits, even indirectly, for records that `on` sends via a topic."""
         seen: set[tuple[SourceNode, bool]] = set()
         pending = [(source, False)]
         while pending:

@@ -41,7 +41,7 @@ _REPARTITION_CONFIGS: Final = {
 
 
 def topic_tuple(topics: Topics) -> tuple[str | re.Pattern[str], ...]:
-    """The topics of a source, checked."""
+    """Validate the topics of a source, and return them as a tuple."""
     found = (topics,) if isinstance(topics, str | re.Pattern) else tuple(dict.fromkeys(topics))
     if not found:
         raise TopologyError("A source needs at least one topic.")
@@ -182,7 +182,7 @@ class Topology:
         return self
 
     def describe(self) -> Description:
-        """The sub-topologies and their nodes: print it, or call its `mermaid()`."""
+        """Describe the sub-topologies. Print the result, or call its `mermaid()`."""
         return Description(self._groups())
 
     def plan(
@@ -244,7 +244,7 @@ class Topology:
         return node
 
     def store_names(self, stores: Sequence[str | StoreSpec]) -> list[str]:
-        """Return the names of `stores`. Those given by their definitions are added."""
+        """Return the names of `stores`, and add to the topology those given as definitions."""
         given = [stores] if isinstance(stores, str | StoreSpec) else stores
         for store in given:
             if isinstance(store, StoreSpec):
@@ -252,7 +252,11 @@ class Topology:
         return [store if isinstance(store, str) else store.name for store in given]
 
     def _eager_stores(self) -> frozenset[str]:
-        """A cache merges updates until a commit. That must not change a later step's results."""
+        """Return the stores whose caches must be flushed after every record.
+
+        A cache normally merges updates until the next commit. These stores are upstream of a step
+        whose results would change if it did.
+        """
         needy = [
             node
             for node in self.nodes.values()
@@ -295,7 +299,10 @@ class Topology:
         return [self.nodes[name] for name in names]
 
     def _groups(self) -> list[list[Node]]:
-        """Nodes that edges or stores connect, numbered by their first nodes."""
+        """Group the nodes into sub-topologies. Nodes that share an edge or a store go together.
+
+        The groups are in the order in which their first nodes were added.
+        """
         users: dict[str, set[str]] = {}
         shared = {
             store
@@ -352,7 +359,7 @@ def _reads_global_topic(node: Node) -> bool:
 
 
 def _merged(sets: Iterable[Iterable[str]]) -> tuple[frozenset[str], ...]:
-    """The unions of the sets that overlap."""
+    """Merge the sets that overlap, so that the resulting sets are disjoint."""
     groups: list[frozenset[str]] = []
     for members in map(frozenset, sets):
         apart = [group for group in groups if group.isdisjoint(members)]

@@ -22,7 +22,7 @@ EmitStrategy: TypeAlias = Literal["on_window_update", "on_window_close"]
 
 
 def millis(name: str, duration: object, least: int = 0) -> int:
-    """A duration argument in milliseconds."""
+    """Convert the `timedelta` argument `name` to milliseconds, which must be at least `least`."""
     if not isinstance(duration, timedelta):
         raise TypeError(
             f"{name} must be a datetime.timedelta, such as timedelta(seconds=30), not {duration!r}."
@@ -34,14 +34,14 @@ def millis(name: str, duration: object, least: int = 0) -> int:
 
 
 def epoch_ms(moment: datetime) -> int:
-    """Milliseconds since 1970. Raises `ValueError` for a time without a zone."""
+    """Convert to milliseconds since 1970. Raises `ValueError` for a time without a zone."""
     if moment.utcoffset() is None:
         raise ValueError(f"{moment} has no time zone. Give it one, as with .replace(tzinfo=UTC)")
     return (moment - _EPOCH) // timedelta(milliseconds=1)
 
 
 def time_text(time_ms: int) -> str:
-    """A timestamp for a message: its number, and its date if it has one."""
+    """Format a timestamp for a message, with its date in UTC unless that is out of range."""
     try:
         return f"{time_ms} ({_EPOCH + timedelta(milliseconds=time_ms):%Y-%m-%d %H:%M:%S} UTC)"
     except OverflowError:
@@ -109,7 +109,7 @@ class LocalDayWindows:
     """
 
     size_ms: Final = 2 * 86_400_000
-    """No day is longer, even where a zone has crossed the date line."""
+    """An upper bound for the length of a day, even in a zone that has crossed the date line."""
 
     def __init__(
         self,
@@ -157,7 +157,7 @@ class SlidingWindows:
     """One window for each distinct set of records that are close in time.
 
     Args:
-        difference: The most that two records of a window are apart.
+        difference: The largest time difference between two records of one window.
         grace: How long after its end a window still takes records.
 
     Raises:
@@ -222,7 +222,8 @@ class JoinWindows:
 
     Args:
         difference: The default of `before` and `after`.
-        before, after: How much earlier, and later, than the left record the right one may be.
+        before: How much earlier than the left record the right record may be.
+        after: How much later than the left record the right record may be.
         grace: How much longer records wait for a match that arrives out of order.
 
     Raises:
@@ -249,14 +250,14 @@ class JoinWindows:
 
 
 def closing_delay(windows: Windows) -> int:
-    """Stream time must reach a window's end plus this for the window to take no more records."""
+    """Return how far past a window's end the watermark must be for the window to close."""
     if isinstance(windows, SessionWindows):
         return windows.gap_ms + windows.grace_ms + 1
     return windows.grace_ms + isinstance(windows, SlidingWindows)
 
 
 def earliest_open(windows: Windows, watermark: int) -> int:
-    """The earliest timestamp that the result of a window that is still open can have."""
+    """Return the earliest timestamp that a result can have if its window is open at `watermark`."""
     if isinstance(windows, SessionWindows):
         return watermark - closing_delay(windows) + 1
     if isinstance(windows, LocalDayWindows):

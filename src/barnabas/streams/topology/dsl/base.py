@@ -44,7 +44,7 @@ class StepOptions(TypedDict, total=False):
 
 
 class StoreSettings(TypedDict, total=False):
-    """How the stores of a step are kept. By default they are logged."""
+    """The keywords that configure a step's stores. By default a store has a changelog."""
 
     store: str
     persistent: bool
@@ -53,10 +53,10 @@ class StoreSettings(TypedDict, total=False):
 
 
 class Materialized(StepOptions, StoreSettings, total=False):
-    """The keywords of a step that gives a table.
+    """The keywords of a step that returns a table.
 
-    `retention` is for windows. `history_retention` makes the store versioned. With `ttl`, a row is
-    deleted that much stream time after its last update.
+    `retention` is how long windows are kept. `history_retention` makes the store versioned. `ttl`
+    deletes a row once stream time is that far past the row's last update.
     """
 
     caching: bool
@@ -66,7 +66,7 @@ class Materialized(StepOptions, StoreSettings, total=False):
 
 
 class Aggregated(StoreSettings, Generic[A], total=False):
-    """`Materialized`, with a value serde that must fit the aggregate."""
+    """The keywords of `Materialized`, typed so that the value serde must match the aggregate."""
 
     name: str
     key: Serde[Any]
@@ -78,14 +78,14 @@ class Aggregated(StoreSettings, Generic[A], total=False):
 
 
 def checked(options: Mapping[str, Any], known: type) -> None:
-    """Raise for unknown keywords, and for serdes and names that are none."""
+    """Raise `TypeError` for a keyword that `known` lacks, or if `key` or `value` is not a serde."""
     check_options(options, known.__annotations__)
     check_serde("key", options.get("key"))
     check_serde("value", options.get("value"))
 
 
 def store_spec(name: str, key: Any, value: Any, options: Materialized) -> StoreSpec:
-    """The key-value or versioned store of a table."""
+    """Return the definition of a table's store, which is a key-value or a versioned store."""
     if "retention" in options:
         raise TopologyError("retention= is for windows. For old versions use history_retention=.")
     history = options.get("history_retention")
@@ -106,7 +106,7 @@ def store_spec(name: str, key: Any, value: Any, options: Materialized) -> StoreS
 
 
 def internal_store(name: str, settings: StoreSettings, **fields: Any) -> StoreSpec:
-    """A store of a join."""
+    """Return the definition of a store that an operator, such as a join, keeps for itself."""
     spec = StoreSpec(name, persistent=settings.get("persistent"), **fields)
     config = settings.get("topic_config", {})
     return replace(spec, logging=settings.get("logging", True), topic_config=config)
@@ -121,7 +121,7 @@ class Graph:
         self._repartitions: dict[str, tuple[Node, SourceNode]] = {}
 
     def name(self, prefix: str, given: str | None = None, suffix: str = "") -> str:
-        """The given name with the suffix, or a generated one. Uses up a number either way."""
+        """Return `given` plus `suffix`, or else a generated name. Both cases use up a number."""
         self._count += 1
         if given is None:
             return f"{prefix}-{self._count - 1:010d}"
@@ -138,12 +138,12 @@ class Graph:
     def add(
         self, name: str, operator: Operator, parents: Iterable[Node], stores: Iterable[str] = ()
     ) -> ProcessorNode:
-        """Add a processor."""
+        """Add a processor node, and return it."""
         node = ProcessorNode(name=name, operator=operator, stores=list(dict.fromkeys(stores)))
         return self.topology.add(node, parents)
 
     def add_store(self, spec: StoreSpec | None) -> list[str]:
-        """Add a store, if there is one, and list its name."""
+        """Add the store, unless `spec` is None. Return a list with its name, or an empty list."""
         return self.topology.store_names([] if spec is None else [spec])
 
     def internal_topic(self, sink: SinkNode, parents: Iterable[Node], source: str) -> SourceNode:
@@ -158,7 +158,10 @@ class Graph:
     def repartition(
         self, flow: Flow, prefix: str, partitions: int | None = None, by: Partitioner | None = None
     ) -> Flow:
-        """The flow after a repartition topic. Asking again for the same one reuses it."""
+        """Send the flow through a repartition topic, and return the flow that reads the topic.
+
+        A second call with the same `prefix` and the same flow reuses the topic.
+        """
         topic = prefix.removesuffix("-repartition") + "-repartition"
         given = None if _GENERATED.fullmatch(prefix) else topic
         sink_name = self.name("KSTREAM-SINK", given, "-sink")
@@ -177,7 +180,7 @@ class Graph:
         return replace(flow, node=source, sources=frozenset([source.name]), rekeyed=False)
 
     def copartition(self, *flows: Flow) -> frozenset[str]:
-        """Require equal partition counts of the flows' sources, and return those."""
+        """Require equal partition counts for the flows' sources, and return the sources' names."""
         if any(flow.graph is not self for flow in flows):
             raise TopologyError("Streams and tables of different builders cannot be combined.")
         sources = frozenset(source for flow in flows for source in flow.sources)
@@ -193,47 +196,51 @@ class Graph:
 
 @dataclass(frozen=True, slots=True)
 class Flow:
-    """A point of the graph, and what is known of the records there."""
+    """A node of the graph, with what is known about the records that leave it.
+
+    Streams and tables are wrappers around a flow. `key` and `value` are the records' serdes.
+    `rekeyed` is True if the keys may have changed since the records were last partitioned.
+    """
 
     graph: Graph
     node: Node
     key: Any
     value: Any
     sources: frozenset[str]
-    """The source nodes whose partitioning the records have."""
+    """The names of the source nodes whose partitioning the records still have."""
     rekeyed: bool = False
 
     def with_serdes(self, options: StepOptions) -> Flow:
-        """The same, with the serdes that are given."""
+        """Return a copy of the flow that uses the serdes in `options`, where those are given."""
         return replace(
             self, key=options.get("key") or self.key, value=options.get("value") or self.value
         )
 
     def then(self, name: str, operator: Operator, stores: Iterable[str] = ()) -> Flow:
-        """The flow after one more processor."""
+        """Add a processor node after this flow's node, and return the new node's flow."""
         return replace(self, node=self.graph.add(name, operator, [self.node], stores))
 
     @property
     def processor(self) -> ProcessorNode:
-        """The node of a flow that `then` has made."""
+        """The flow's node as a `ProcessorNode`. Valid only for a flow that `then` returned."""
         assert isinstance(self.node, ProcessorNode)
         return self.node
 
     def needing_every_update(self) -> Flow:
-        """The same flow. Caches before its processor pass on each update at once."""
+        """Make the caches upstream of this processor forward every update. Returns `self`."""
         self.processor.needs_every_update = True
         return self
 
     def meaning(self, role: str, function: object = None, windows: object = None) -> Flow:
-        """The same flow, with the `Meaning` of its processor set."""
+        """Record what this processor computes (see `Meaning`). Returns `self`."""
         self.processor.meaning = Meaning(role, function, windows)
         return self
 
     def with_new_keys(self) -> Flow:
-        """The flow after a step that may change keys. Those are taken not to be windowed."""
+        """Return the flow after a step that may change keys, assuming they are not windowed."""
         key = self.key.inner if isinstance(self.key, WindowedSerde) else self.key
         return replace(self, key=key, rekeyed=True)
 
     def by_key(self, prefix: str) -> Flow:
-        """The flow partitioned by its keys, through a repartition topic if they have changed."""
+        """Return the flow partitioned by key. Adds a repartition topic if the keys have changed."""
         return self.graph.repartition(self, prefix) if self.rekeyed else self

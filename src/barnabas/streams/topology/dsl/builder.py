@@ -22,7 +22,7 @@ V = TypeVar("V")
 
 
 class Consumed(TypedDict, total=False):
-    """How a topic is read."""
+    """The keywords that say how a topic is read."""
 
     name: str
     timestamp_extractor: TimestampExtractor
@@ -30,7 +30,7 @@ class Consumed(TypedDict, total=False):
 
 
 class ConsumedTable(Consumed, StoreSettings, total=False):
-    """How a topic is read as a table. `history_retention` makes it versioned."""
+    """The keywords for reading a topic as a table. `history_retention` makes it versioned."""
 
     caching: bool
     ttl: timedelta
@@ -230,5 +230,6 @@ class StreamsBuilder:
 
 
 def _alike(one: object, other: object) -> bool:
+    """Whether two serdes have the same type and the same attributes."""
     same_type = type(one) is type(other)
     return same_type and getattr(one, "__dict__", one) == getattr(other, "__dict__", other)

@@ -61,7 +61,11 @@ def _counted(options: Materialized) -> Materialized:
 
 
 def _as_json(options: Materialized, selector: object = True) -> Materialized:
-    """JSON unless a serde is given, or without a selector the stream's own fits."""
+    """Make JSON the default serde of the result.
+
+    `min` and `max` pass their selector. If it is None, the result is one of the stream's values, so
+    the stream's serde stays the default.
+    """
     return options if selector is None else {"value": Json(), **options}
 
 
@@ -123,7 +127,9 @@ class _Windowing:
             if isinstance(windows, LocalDayWindows):
                 spec = replace(spec, days=windows)
             least = windows.size_ms + windows.grace_ms
-            if isinstance(windows, SlidingWindows):  # A new window starts from the one before it.
+            # A new sliding window is built from the previous one, which must therefore still be
+            # stored.
+            if isinstance(windows, SlidingWindows):
                 least += windows.size_ms + 1
         given = millis("retention", options["retention"]) if "retention" in options else least
         if given < least - isinstance(windows, SlidingWindows):
@@ -145,7 +151,8 @@ class _Windowing:
         flow.processor.fills_table, flow.processor.holds = not self.on_close, self.on_close
         if aggregation.name in ("aggregate", "collect"):
             flow.processor.order = "results"
-        elif self.windows is not None:  # The order decides which records are late.
+        elif self.windows is not None:
+            # The order of the records decides which of them are late.
             flow.processor.order = "updates"
         return flow.meaning(aggregation.name, aggregation.functions, self.windows)
 
@@ -277,12 +284,12 @@ class KGroupedStream(Generic[K, V]):
     def rolling(
         self, size: timedelta | int, *, grace: timedelta | None = None
     ) -> recent.RollingKStream[K, V]:
-        """Aggregate, at each record, the key's recent records up to that one.
+        """For each record, aggregate the key's recent records up to and including that one.
 
         Args:
             size: A number of records, or a span of event time: (time - size, time].
-            grace: How far behind the watermark a record still finds its whole span. By default
-                `size`.
+            grace: How far a record may lag the watermark and still see all earlier records of its
+                span. By default `size`.
 
         Raises:
             ValueError: `size` is too small.
@@ -447,10 +454,10 @@ class CogroupedKStream(Generic[K, A]):
     def cogroup(
         self, other: KGroupedStream[K, VO], aggregator: Callable[[K, VO, A], A]
     ) -> CogroupedKStream[K, A]:
-        """Add a stream.
+        """Add another stream to the aggregation.
 
         Args:
-            other: A grouped stream with as many partitions.
+            other: A grouped stream with the same number of partitions.
             aggregator: Maps `(key, value, so_far)` to the new aggregate, for that stream.
         """
         if not isinstance(other, KGroupedStream):
@@ -460,7 +467,7 @@ class CogroupedKStream(Generic[K, A]):
     def aggregate(
         self, initializer: Callable[[], A], **options: Unpack[Materialized]
     ) -> tables.KTable[K, A]:
-        """Return the table.
+        """Aggregate all the streams into one table, and return it.
 
         Args:
             initializer: Returns the aggregate of a new key.
@@ -476,7 +483,7 @@ class CogroupedKStream(Generic[K, A]):
 
 
 class WindowedCogroupedKStream(Generic[K, A]):
-    """Cogrouped streams in windows.
+    """Cogrouped streams that are aggregated per key and window.
 
     Example:
         counted = orders.group_by_key().cogroup(lambda _key, _order, n: n + 1)
@@ -493,7 +500,10 @@ class WindowedCogroupedKStream(Generic[K, A]):
         merger: Callable[[K, A, A], A] | None = None,
         **options: Unpack[Materialized],
     ) -> tables.KTable[Windowed[K], A]:
-        """Return the table. For `initializer`, `merger` and `options` see `WindowedKStream`."""
+        """Aggregate all the streams into one windowed table, and return it.
+
+        For `initializer`, `merger` and `options` see `WindowedKStream`.
+        """
         return _cogroup(self._inputs, self._windowing, initializer, merger, options)
 
 
@@ -525,7 +535,10 @@ def _cogroup(
 
 
 class KGroupedTable(Generic[K, V]):
-    """A table's rows in new groups. A changed row is subtracted from its old group, then added.
+    """A table whose rows have been regrouped by a new key, ready to be aggregated.
+
+    When a row changes, its old value is subtracted from its old group. Then its new value is added
+    to its new group.
 
     Example:
         by_city = customers.group_by(lambda _, customer: (customer["city"], 1), value=Long())
@@ -550,7 +563,8 @@ class KGroupedTable(Generic[K, V]):
         """Fold each group's values, starting from the first.
 
         Args:
-            adder, subtractor: Map `(so_far, value)` to the result with, and without, that value.
+            adder: Maps `(so_far, value)` to the result with that value added.
+            subtractor: Maps `(so_far, value)` to the result with that value removed.
             **options: See `KTable`.
         """
         subtractor = folding("A subtractor", subtractor, "so_far, value")
@@ -567,8 +581,8 @@ class KGroupedTable(Generic[K, V]):
 
         Args:
             initializer: Returns the aggregate of a new group.
-            adder, subtractor: Map `(key, value, so_far)` to the aggregate with, and without, that
-                value.
+            adder: Maps `(key, value, so_far)` to the aggregate with that value added.
+            subtractor: Maps `(key, value, so_far)` to the aggregate with that value removed.
             **options: See `KTable`.
         """
         subtractor = folding("A subtractor", subtractor, "key, value, so_far")

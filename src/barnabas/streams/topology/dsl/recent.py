@@ -53,7 +53,11 @@ def _with_store(
 def without_duplicates(
     flow: Flow, by: Callable[[Any, Any], object] | None, within: timedelta, options: Remembering
 ) -> Flow:
-    """With `by`, a repartition topic brings equal ids together. The records keep their keys."""
+    """Add the nodes and the store of `drop_duplicates`, and return the resulting flow.
+
+    With `by`, a repartition topic sends records with equal ids to the same task. The records keep
+    their keys.
+    """
     checked(options, Remembering)
     graph, within_ms = flow.graph, millis("within", within, 1)
     store = graph.store_name("KSTREAM-DEDUPLICATE", options)
@@ -74,18 +78,18 @@ def without_duplicates(
         flow.node.writer.keeps_null_keys = True
         flow.node.writer.route = lambda _topic, key, value: identify(key, value) or b""
     operator = recent.drop_duplicates(store, identify, within_ms)
-    # Twice as long, for records that are out of order by up to `within`.
+    # Ids are kept for twice `within`, because records may be out of order by up to `within`.
     kept = {"key": flow.key if by is None else BYTES, "ttl_ms": 2 * within_ms + 1}
     flow = _with_store(flow, name, operator, store, options, **kept)
     return flow.meaning("drop_duplicates", (by, within_ms))
 
 
 class RollingKStream(Generic[K, V]):
-    """A grouped stream with one window for each record, which ends at that record.
+    """A grouped stream in which each record has a window that ends at that record.
 
     Each aggregation returns a stream with one result for each record, at that record's time. As in
-    SQL, None is left out, and a window without any other value gives None. The `**options` are
-    `name`, `value` (the results' serde, by default JSON), `store`, `persistent`, `logging` and
+    SQL, None values are ignored, and a window that has only None values gives None. The `**options`
+    are `name`, `value` (the results' serde, by default JSON), `store`, `persistent`, `logging` and
     `topic_config`.
 
     Example:

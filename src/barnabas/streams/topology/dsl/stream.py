@@ -53,8 +53,8 @@ _PREFIXES: Final[dict[Kind, str]] = {
 class Stateless(TypedDict, Generic[KR, VR], total=False):
     """The keywords of a stateless step: its node's name, and the serdes of its results.
 
-    `concurrency` bounds the calls of an async function that run at once. With `order_by_key`, the
-    calls for one key run one after another, in the records' order.
+    `concurrency` limits how many calls of an async function run concurrently. With `order_by_key`,
+    the calls for one key run one after another, in the records' order.
     """
 
     name: str
@@ -298,15 +298,15 @@ class KStream(Generic[K, V]):
         max_records: int = 1_000,
         name: str | None = None,
     ) -> None:
-        """Give the records to a function in lists, as for a bulk write. The stream ends here.
+        """Pass the records to a function in lists, as for a bulk write. The stream ends here.
 
-        It is called when a task has `max_records`, and with the rest before each commit. So no
+        A task calls it for every `max_records` records, and with the rest before each commit. So no
         record waits longer than `commit.interval.ms`, or is committed before its call has returned.
 
         Args:
             action: Takes a list of `Record`, and may be an `async def`. If it raises, the
                 application stops. After that or a crash, it gets the uncommitted records again.
-            max_records: The largest list.
+            max_records: The most records in one list.
             name: The node's name.
 
         Example:
@@ -325,12 +325,12 @@ class KStream(Generic[K, V]):
         within: timedelta,
         **options: Unpack[recent.Remembering],
     ) -> KStream[K, V]:
-        """Drop each record whose id was passed on `within` that much event time of it.
+        """Drop a record if another with the same id and a nearby event time was passed on.
 
         Args:
-            by: Maps `(key, value)` to the id, which JSON can write. Records are repartitioned by
-                it. By default the id is the key. A record whose id is None is passed on.
-            within: Duplicates that are dropped do not extend it.
+            by: Maps `(key, value)` to a JSON-serializable id, by which records are repartitioned.
+                By default the id is the key. A record whose id is None is passed on.
+            within: How far apart in event time duplicates may be. Dropped ones do not extend this.
             **options: `name`, `store`, `persistent`, `logging` and `topic_config`.
 
         Example:
@@ -666,7 +666,7 @@ class KStream(Generic[K, V]):
         """Emit a record for each match in another stream or a table.
 
         Args:
-            other: A stream or table with as many partitions, or a global table.
+            other: A stream or table with the same number of partitions, or a global table.
             joiner: Maps `(value, other_value)` to the result.
             windows: How far apart in time two streams' records may be. Only for a stream.
             on: Maps `(key, value)` to the key to look up. Only for a global table.
@@ -772,7 +772,7 @@ class BranchedKStream(Generic[K, V]):
     def branch(
         self, predicate: Callable[[K, V], object], *, name: str | None = None
     ) -> KStream[K, V]:
-        """Take the matching records among those that no earlier branch takes.
+        """Add a branch for the records that match `predicate` and no earlier branch.
 
         Args:
             predicate: Tests `(key, value)`.
@@ -785,7 +785,7 @@ class BranchedKStream(Generic[K, V]):
         return self._add(predicate, name or str(len(self._branches) + 1))
 
     def default_branch(self, *, name: str | None = None) -> KStream[K, V]:
-        """Take the remaining records. `name` is the suffix of the node's name."""
+        """Add a branch for all remaining records. `name` is the suffix of the node's name."""
         stream = self._add(lambda _key, _value: True, name or "0")
         self._complete = True
         return stream

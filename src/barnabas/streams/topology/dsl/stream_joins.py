@@ -1,4 +1,4 @@
-"""The nodes, stores and topics of a stream's joins."""
+"""Adds the nodes, stores and topics that a stream's joins need to the graph."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def with_stream(
     joiner: joins.Joiner,
     options: Joined,
 ) -> Flow:
-    """Each side keeps its records in a window store, and probes the other's."""
+    """Add a windowed join of two streams. Each side stores its records and searches the other's."""
     graph, name, prefix = left.graph, options.get("name"), options.get("store")
     left = left.by_key(f"{name}-left" if name else left.node.name)
     right = right.by_key(f"{name}-right" if name else right.node.name)
@@ -84,13 +84,14 @@ def with_stream(
 def with_table(
     stream: Flow, other: Flow, table: Table, left: bool, joiner: joins.Joiner, options: Joined
 ) -> Flow:
-    """The stream looks the table up, at once or after a grace period."""
+    """Add a stream-table join. Each record is looked up immediately, or after a grace period."""
     graph = stream.graph
     stream = stream.by_key(options.get("name") or stream.node.name)
     sources = graph.copartition(stream, other)
     name = graph.name("KSTREAM-LEFTJOIN" if left else "KSTREAM-JOIN", options.get("name"))
     stores, buffer = table.lookup_stores(), None
-    for node in (other.node, *ancestors([other.node])):  # A lookup must see all earlier updates.
+    # A lookup must see all earlier updates of the table, so no upstream cache may delay them.
+    for node in (other.node, *ancestors([other.node])):
         if isinstance(node, ProcessorNode) and node.fills_table and set(node.stores) & set(stores):
             node.needs_every_update = True
     if "grace" in options:
@@ -121,7 +122,7 @@ def with_global_table(
     joiner: joins.Joiner,
     options: Joined,
 ) -> Flow:
-    """The stream looks the global table up, wherever its records are."""
+    """Add a join with a global table. Every instance has all rows, so nothing is repartitioned."""
     if left:
         stream.graph.keep_null_keys(stream.node)
     operator = joins.join_global(store, on or (lambda key, _value: key), joiner, left)

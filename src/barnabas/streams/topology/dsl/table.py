@@ -48,7 +48,11 @@ class GlobalKTable(Generic[K, V]):
 
 
 def source_table(flow: Flow, name: str, store: str, options: Materialized) -> KTable[Any, Any]:
-    """The table of a stream. Unless named or versioned, it has a store only if one is needed."""
+    """Add a node that turns the flow's records into a table, and return the table.
+
+    The table gets a store right away if it has `store=`, `history_retention=` or `ttl=`. Otherwise
+    it gets one only when a later step needs it.
+    """
     spec = store_spec(store, flow.key, flow.value, options)
 
     def materialize() -> StoreSpec:
@@ -66,13 +70,17 @@ def source_table(flow: Flow, name: str, store: str, options: Materialized) -> KT
 class KTable(Generic[K, V]):
     """The latest value of each key. Each operator returns a new table.
 
-    Functions are called, and fail, as those of `KStream`, but cannot be async. A step's `**options`
-    are `name` (of its node), `key` and `value` (serdes), and these store options:
+    A step's function is called, and its errors are handled, as in `KStream`, but it cannot be
+    async. A step's `**options` are `name` (of its node), `key` and `value` (serdes), and these
+    store options:
 
-    `store` names a store that keeps the result and can be queried. `persistent` chooses disk or
-    memory. `caching` (True) merges a key's updates between commits. `logging` (True) keeps a
-    changelog, with `topic_config`. `ttl` deletes a row that much stream time after its last update.
-    `history_retention` makes the store versioned. `retention` is how long windows are kept.
+    - `store` names a store that keeps the result and can be queried.
+    - `persistent` chooses between disk and memory.
+    - `caching` (default True) merges a key's updates between commits.
+    - `logging` (default True) keeps a changelog, whose configs are `topic_config`.
+    - `ttl` deletes a row once stream time is that far past the row's last update.
+    - `history_retention` makes the store versioned.
+    - `retention` is how long windows are kept.
 
     Example:
         users = builder.table("users", key=String(), value=Json())
@@ -86,7 +94,7 @@ class KTable(Generic[K, V]):
 
     @property
     def store_name(self) -> str | None:
-        """The store that holds this table, if it has one."""
+        """The name of the store that holds this table, or None if it has no store."""
         return None if self.table.spec is None else self.table.spec.name
 
     def _own_store(self, options: Materialized) -> StoreSpec | None:
@@ -205,11 +213,11 @@ class KTable(Generic[K, V]):
         return streams.KStream(self.flow.then(name, tables.to_stream))
 
     def suppress(self, rule: Suppressed, *, name: str | None = None) -> KTable[K, V]:
-        """Hold updates back, and emit only the last of each key.
+        """Hold updates back, and emit only the last update of each key.
 
         Args:
             rule: How long to hold them. See `Suppressed`.
-            name: The node's name, and the prefix of its store's.
+            name: The node's name, and the prefix of its store's name.
 
         Raises:
             TopologyError: The table is versioned, or the rule needs windows that close.
@@ -284,10 +292,11 @@ class KTable(Generic[K, V]):
         """Join the rows that both tables have, by key or by a foreign key.
 
         Args:
-            other: A table. Without `on`, it must have as many partitions.
+            other: A table. Without `on`, it must have the same number of partitions.
             joiner: Maps `(value, other_value)` to the result.
             on: Maps `(key, value)` to the key of the other table's row.
-            other_partitioner: With `on`: the other topic's partitioner, if it is not murmur2.
+            other_partitioner: The partitioner of the other table's topic, if that is not murmur2.
+                It is used only with `on`.
             **options: See `KTable`.
 
         Raises:

@@ -1,4 +1,33 @@
-"""`TaskExecutor`: batches of raw records in, batches for sinks and changelogs out."""
+"""`TaskExecutor` runs one task: raw records in, batches for sinks and changelogs out.
+
+The topology is *fused*: `wiring.py` composes all nodes below a source into one function, the
+source's step. The inner loop (`_run`) calls that step once per record, and the record travels
+depth-first to the sinks before the next one starts. There are no queues between nodes, so an
+ordinary node costs only a function call.
+
+`process` works in chunks of up to `CHUNK` records. For each chunk it does this:
+
+1. Run the records in order of time, as `merge.py` chooses them. The watermark advances *before* a
+   record's step is called, so the windows that close by the record's time are emitted first.
+2. Finish the *deferred* steps. These are the async and batch steps, which collect the records of a
+   chunk and handle them together.
+3. Run the stream-time punctuators that are due. A due punctuator ends the chunk early.
+4. Apply the watermarks that `observe` has received, and emit what they make due.
+5. If the caches are over their limit, flush them and evict entries.
+
+The executor does no I/O and never awaits. Its work is therefore a generator (`Work`), which yields
+when an async step has calls to make. This gives the executor three states:
+
+| State    Fields                 Next
+| -------  ---------------------  --------------------------------------------------------------
+| ready    `_work` is None        `process`, `punctuate`, `idle` or `flush` starts work
+| waiting  `_work`, `_calls` set  the runtime runs the calls of `awaiting()`, then `resume()`
+| failed   (a method has raised)  only `close`, because the state is partly updated
+
+To commit, the runtime calls `flush`, sends the batches of `take_output`, and commits the offsets
+together with `commit_metadata`. After `flush`, no update is left in a cache and no record in a
+deferred step, so the output covers every record that the offsets include.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +61,16 @@ from barnabas.streams.topology.timing import Timing, processors
 from barnabas.streams.topology.windows import FOREVER
 
 Work: TypeAlias = Generator[AsyncCalls, None, None]
-"""Work that pauses whenever an async step waits for its calls."""
+"""A generator that does a task's work, and yields whenever an async step has calls to await."""
 
 
 class TaskExecutor:
-    """One partition of a sub-topology. Create it after its stores are restored.
+    """Runs one partition of a sub-topology. Create it after its stores are restored.
 
-    After `process`, `punctuate` and `flush`: while `awaiting()` returns calls, run them and call
-    `resume()`. After an exception the state is partly updated: do not flush or commit it.
+    After `process`, `punctuate`, `idle` or `flush`, an async step may be waiting. As long as
+    `awaiting()` returns calls, run them and then call `resume()`.
+
+    After an exception the state is only partly updated, so do not flush or commit it.
     """
 
     def __init__(
@@ -67,9 +98,9 @@ class TaskExecutor:
         self._work: Work | None = None
         self._calls: AsyncCalls | None = None
         self._active_ms: dict[SourceNode, int] = {}
-        """When each source last had a record."""
+        """The wall-clock time at which each source last had a record."""
         self._idle_ms: dict[SourceNode, int] = {}
-        """Up to when the wall clock has been added to its time."""
+        """For each source, the wall-clock time up to which `idle` has advanced its watermark."""
         if global_stores is not None:
             task.global_stores = global_stores.stores
         task.saved = TaskTimes.latest((metadata or {}).values())
@@ -87,7 +118,7 @@ class TaskExecutor:
         self._steps = wire(sub.nodes, task, self._outlets)
         connect_stores(task, sub)
         task.watermarks.link(timing.overtaken)
-        # Nodes are built children first; all of these must run parents first.
+        # Nodes register these as they are built, children first. They must run parents first.
         self._deferred = list(task.deferred.values())[::-1]
         task.after_record.reverse()
         self._chunk = min([CHUNK, *(step.batch_size for step in self._deferred)])
@@ -105,7 +136,8 @@ class TaskExecutor:
                 raise
             except Exception as error:
                 raise StreamsError(f"init of {name} failed in task {task.id}: {error!r}") from error
-        for schedule in task.stream_schedules:  # Those up to the last commit have already run.
+        # Punctuations that were due up to the last commit have already run.
+        for schedule in task.stream_schedules:
             schedule.skip_past(self._time_of(schedule))
 
     def _open_stores(self, backends: Mapping[str, Backend]) -> None:
@@ -141,28 +173,32 @@ class TaskExecutor:
         return sum(cache.size_bytes() for cache in self._caches)
 
     def add(self, batch: InputBatch) -> None:
-        """Queue records."""
+        """Queue a batch of input records."""
         self._merge.queue(batch.topic).add(batch)
 
     def buffered(self, topic: str) -> int:
-        """How many of the topic's records are queued, without those that wait to be sorted."""
+        """Return how many of the topic's records are queued, not counting those in its sorter."""
         queue = self._merge.queue(topic)
         if queue.sorter is not None:
             queue.fill()
         return len(queue)
 
     def needs_input(self, topic: str) -> bool:
-        """Whether the topic's queue is empty, or waits to see what follows its last records."""
+        """Whether the topic needs more records before its processing can continue.
+
+        Either its queue is empty, or the clock check must see more records to judge the last ones.
+        """
         return not self.buffered(topic) or self._merge.queue(topic).needs_input()
 
     def expect(self, topic: str, *, more: bool) -> None:
-        """Say whether the topic has records beyond those that were added."""
+        """Tell the executor whether the partition has more records than `add` has been given."""
         self._merge.queue(topic).has_more = more
 
     def observe(self, topic: str, progress: UpstreamProgress) -> None:
-        """Take a topic's watermark, which the next `process` applies.
+        """Receive a watermark for a topic. The next `process` applies it.
 
-        The records before it must have been processed, or only added if the task sorts them.
+        The watermark is valid from some offset on. The records before that offset must already have
+        been processed. If the task sorts the topic, it is enough that they have been added.
         """
         self._merge.queue(topic).observe(progress)
         for node in progress.keep_timestamps:
@@ -172,9 +208,11 @@ class TaskExecutor:
     def process(
         self, now_ms: int, wait_for: Collection[str] = (), max_records: int = 10_000
     ) -> int:
-        """Process queued records, lowest timestamp first, and return how many.
+        """Process queued records, lowest timestamp first, and return how many were processed.
 
-        Stops when a topic of `wait_for` has none left, or when an async step waits.
+        `wait_for` names the topics that have records yet to be fetched. Processing stops when one
+        of them has an empty queue, because its next record might be the earliest. It also stops
+        when an async step has calls to await.
         """
         before = self.metrics.processed
         for topic in wait_for:
@@ -188,9 +226,11 @@ class TaskExecutor:
             self._start(self._fire(self._task.wall_schedules), now_ms)
 
     def idle(self, now_ms: int, until_ms: int, sources: Collection[SourceNode]) -> None:
-        """Move the time of input sources by the wall clock, if `window_idle_close_ms` says so.
+        """Advance idle inputs' watermarks by the wall clock, if `window_idle_close_ms` is set.
 
-        At `until_ms` they had nothing but what is processed.
+        The caller guarantees that at the wall-clock time `until_ms`, `sources` had no unprocessed
+        records. A source advances only once it, and the streams that it is joined or merged with,
+        have been without records for `window_idle_close_ms`.
         """
         task, threshold = self._task, self._task.config.window_idle_close_ms
         steps: dict[SourceNode, int] = {}
@@ -208,16 +248,16 @@ class TaskExecutor:
         self._start(self._advance(), now_ms)
 
     def flush(self, now_ms: int) -> None:
-        """Empty the caches downstream, into the backends and into the changelogs."""
+        """Flush the caches to the downstream steps, the backends and the changelogs."""
         self._task.commit_requested = False
         self._start(self._flush_for_commit(), now_ms)
 
     def awaiting(self) -> AsyncCalls | None:
-        """The calls that an async step waits for."""
+        """Return the calls that an async step is waiting for, or None."""
         return self._calls
 
     def resume(self) -> None:
-        """Go on after the calls of `awaiting` have ended."""
+        """Continue the paused work, once the calls from `awaiting` have finished."""
         work, self._work, self._calls = self._work, None, None
         if work is not None:
             with self._handling(None):
@@ -225,15 +265,19 @@ class TaskExecutor:
             self._work = None if self._calls is None else work
 
     def take_output(self) -> list[OutputBatch]:
-        """The records to send."""
+        """Remove and return the records that are ready to be sent."""
         return [output.take() for output in self._task.outputs.values() if output.keys]
 
     def positions(self) -> dict[str, int]:
-        """The offset after the last processed record of each topic that has had one."""
+        """Return the offset after the last processed record, for each topic that has had one."""
         return {t: q.position for t, q in self._merge.queues.items() if q.position is not None}
 
     def resume_offset(self, topic: str, read: int) -> int:
-        """The offset to commit for a topic with a sorter, which has been added up to `read`."""
+        """Return the offset to commit for a topic that has a sorter.
+
+        `read` is the offset up to which the topic has been added. The result is the lowest offset
+        that is still unprocessed, or `read` if there is none.
+        """
         queue = self._merge.queue(topic)
         if not queue.fill():
             queue.read = read
@@ -241,9 +285,10 @@ class TaskExecutor:
         return min(first, read)
 
     def commit_metadata(self) -> str:
-        """What to commit with the offsets, after `flush` and `take_output`.
+        """Return the metadata to commit with the offsets. Call it after `flush` and `take_output`.
 
-        It lets the watermark survive a restart, and tells other tasks how far this one is.
+        The metadata lets the watermarks survive a restart, and shows other tasks how far this task
+        has progressed.
         """
         task, marks = self._task, self._task.watermarks
         times = {f"{store}:time": horizon.time for store, horizon in marks.horizons.items()}
@@ -284,7 +329,7 @@ class TaskExecutor:
         return times._replace(read=queue.read).entries(topic) | cursor_entries(topic, cursor)
 
     def production_failed(self, output: OutputBatch, index: int, error: Exception) -> None:
-        """Handle a record that the broker refused. Returns if it may be skipped."""
+        """Handle a record that the broker refused. Raises unless the record may be skipped."""
         task = self._task
         if output.store or output.topic == task.config.errors_dead_letter_queue_topic_name:
             raise StreamsError(f"A record for {output.topic!r} was refused: {error}") from error
@@ -296,15 +341,15 @@ class TaskExecutor:
         task.failed("production", None, error, context)
 
     def store(self, name: str) -> Any:
-        """A read-only view of a store, for queries. It sees the cache."""
+        """Return a read-only view of a store, for queries. It includes unflushed updates."""
         return self._sub.stores[name].read_only(self._task.stores[name])
 
     def writable_store(self, name: str) -> Any:
-        """A store as its processors see it."""
+        """Return the writable store that the task's processors use."""
         return self._task.stores[name]
 
     def drop_caches(self) -> None:
-        """Forget all flushed entries."""
+        """Evict all flushed entries from the caches."""
         for cache in self._caches:
             cache.evict(1.0)
 
@@ -326,11 +371,14 @@ class TaskExecutor:
 
     @contextmanager
     def _handling(self, node: str | None) -> Iterator[None]:
+        """Pass exceptions to the processing handler. Without a `node`, they stop the task."""
         try:
             yield
         except (Exception, CancelledError) as error:
             self._task.failed("processing", node, as_failure(error))
-            if node is None:  # The rest of the work is lost, so this cannot be skipped.
+            # The exception has aborted the rest of the work, so the task cannot skip it and
+            # continue.
+            if node is None:
                 raise StreamsError(f"Task {self._task.id} failed: {error!r}") from error
 
     def _new_queue(self, topic: str) -> InputQueue:
@@ -363,21 +411,23 @@ class TaskExecutor:
                 yield from self._flush()
                 for cache in self._caches:
                     cache.evict(1 - self.cache_max_bytes / 2 / size)
-            if waited:  # Slow calls must not keep the runtime from committing.
+            # Return after each wait, so that slow calls do not keep the runtime from committing.
+            if waited:
                 return
 
     def _run_chunk(self, wait_for: Collection[str], goal: int) -> None:
         task, metrics, previous = self._task, self.metrics, None
         while metrics.processed < goal and (turn := self._merge.next_turn(wait_for)):
             if previous is not None and previous.deferred != turn.queue.deferred:
-                return  # This input would overtake records that wait in an async or batch step.
+                # End the chunk, or this input would overtake records that wait in a deferred step.
+                return
             previous = turn.queue
             self._run(turn, goal - metrics.processed)
             if task.punctuation_due:
                 return
 
     def _run(self, turn: Turn, count: int) -> None:
-        """The loop that every record goes through."""
+        """Process up to `count` records of one queue. This is the engine's inner loop."""
         queue, limit, stop = turn
         task, rows, times, step = self._task, queue.rows, queue.times, queue.step
         first, latest, source = queue.index, -1, queue.source
@@ -412,7 +462,7 @@ class TaskExecutor:
         self._active_ms[queue.node] = task.now_ms
 
     def _settle(self) -> Generator[AsyncCalls, None, bool]:
-        """Finish the records that async and batch steps hold. True if that meant waiting."""
+        """Finish the records that deferred steps have collected. Return whether any waited."""
         waited = False
         for step in self._deferred:
             if step.pending and (calls := step.start()) is not None:
@@ -435,6 +485,7 @@ class TaskExecutor:
         schedules[:] = [schedule for schedule in schedules if schedule.due != FOREVER]
 
     def _call(self, node: str | None, function: Callable[..., object], *arguments: object) -> Work:
+        """Call a function outside any input record, then finish the deferred steps that it fed."""
         self._task.enter()
         with self._handling(node):
             finished("A punctuator", function(*arguments))
@@ -451,7 +502,7 @@ class TaskExecutor:
                 schedule.watermark.due = min(schedule.watermark.due, schedule.due)
 
     def _advance(self) -> Work:
-        """Emit what has become due without a record."""
+        """Advance the watermarks outside any record, and emit the results that become due."""
         if self._task.watermarks.all:
             yield from self._call(None, self._task.watermarks.advance)
             yield from self._punctuate_by_stream_time()
@@ -481,7 +532,7 @@ class TaskExecutor:
 
 
 class GlobalExecutor:
-    """Keeps the global stores up to date. Every update is written to its backend at once."""
+    """Keeps the global stores up to date. Each `update` is flushed to the backends immediately."""
 
     def __init__(
         self,
@@ -492,7 +543,7 @@ class GlobalExecutor:
         trusts_brokers: Callable[[str], bool] | None = None,
     ) -> None:
         self.stores: dict[str, Any] = {}
-        """Read-only views by name."""
+        """A read-only view of each global store, by name."""
         self._executors: dict[object, TaskExecutor] = {}
         for sub in plan.global_subtopologies.values():
             executor = TaskExecutor(
@@ -515,7 +566,7 @@ class GlobalExecutor:
         return self.stores[name]
 
     def take_output(self) -> list[OutputBatch]:
-        """Dead letters."""
+        """Remove and return the records to send, which are dead-letter records."""
         return [batch for executor in self._executors.values() for batch in executor.take_output()]
 
     def close(self) -> None:

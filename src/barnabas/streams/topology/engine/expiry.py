@@ -1,4 +1,9 @@
-"""Connects the stores of a task to its watermark."""
+"""Connects the stores of a task to its watermarks, so that entries expire by event time.
+
+Each store that expires entries gets a `Horizon`, which is the time that it uses as "now". The
+horizon follows the watermark of the steps that write the store. It also waits for the steps that
+read the store, so that no entry expires while a record may still need it.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,9 @@ def _horizon(task: Task, spec: StoreSpec, users: list[ProcessorNode]) -> Horizon
     resumed = task.saved.horizon(stored)
     writer = task.store_watermarks.get(spec.name)
     of_operator = writer is not None
-    if writer is None:  # A lookup moves a time to live too, or a table that is idle would keep all.
+    # With a `ttl`, lookups also advance the horizon. Otherwise the rows of a table that gets no
+    # updates would never expire.
+    if writer is None:
         lookups = [node for node in users if node.looks_up and spec.ttl_ms is None]
         writer = marks.at([node for node in users if node not in lookups], resumed)
     holders = {node: mark for mark in marks.all if mark.hold for node in mark.nodes}
@@ -41,7 +48,11 @@ def _connect(task: Task, spec: StoreSpec, horizon: Horizon) -> None:
     store, of_operator = task.stores[spec.name], spec.name in task.store_watermarks
 
     def time() -> int:
-        """Entries that a test or `init` puts before any record expire by the newest of them."""
+        """Return the horizon, or `FOREVER` if a user's store is used before the first record.
+
+        The entries that a test or a processor's `init` puts then expire relative to the newest of
+        them.
+        """
         return horizon.time if of_operator or task.stream_time >= 0 else FOREVER
 
     if isinstance(store, VersionedStore):

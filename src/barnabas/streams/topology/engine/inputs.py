@@ -1,4 +1,16 @@
-"""The queue of one input partition. Records are deserialized a chunk at a time."""
+"""The queue of one input partition, from raw batches to rows that are ready to process.
+
+Records are deserialized a chunk at a time. Each row gets a *sort time* (`place` in the code), by
+which the task merges its inputs and advances the watermark. The sort time is the record's
+timestamp, with two exceptions:
+
+- On an input topic, `clock_check.py` lowers it for a record from a clock that runs ahead.
+- On a repartition topic, the writing task may have put a different one in a header. If the task
+  sorts that topic, the records wait in a `Sorter` until the watermark reaches their sort times.
+
+The queue also keeps what the runtime has learned from other tasks' commits (`UpstreamProgress`).
+`merge.py` uses that to decide whether the other inputs must wait for this one.
+"""
 
 from __future__ import annotations
 
@@ -24,23 +36,30 @@ CHUNK: Final = 500
 
 
 class UpstreamProgress(NamedTuple):
-    """What other tasks' commits say about the records that an input has yet to get."""
+    """What other tasks' commits reveal about the records that an input has yet to receive."""
 
     watermark: int
     cap: int = FOREVER
-    """See `SourceTime`."""
+    """How far other inputs may advance the task's watermark past this one. See `SourceTime.cap`."""
     idle: bool = False
-    """A repartition topic: its writers are idle. An input: the streams that it meets are."""
+    """Whether the tasks or streams that this input depends on are idle.
+
+    For a repartition topic, these are the tasks that write it. For an input topic, they are the
+    streams that it is joined or merged with.
+    """
     free: Mapping[str, int] | None = None
-    """By topic: the task's records before these offsets need not wait for this input."""
+    """An offset for each topic of the task. Earlier records need not wait for this input."""
     keep_timestamps: Sequence[Node] = ()
-    """The user's steps that have no result in this task yet, and keep timestamps in the others."""
+    """User steps that have had no result in this task, but keep timestamps unchanged in others.
+
+    The watermark may pass these steps without waiting for a first result. See `Watermark.stamped`.
+    """
 
 
 class InputQueue:
-    """Raw batches of one topic, and the rows that have been decoded from them.
+    """The raw batches of one topic, and the rows that have been decoded from them.
 
-    `rows[index:]` are ready to be processed, and `times` has their places in the order of time.
+    `rows[index:]` are ready to be processed. `times` has the sort time of each row.
     """
 
     def __init__(
@@ -57,12 +76,16 @@ class InputQueue:
         self.node = node
         self.step = step
         self.deferred = {each.name for each in descendants(node)}.intersection(task.deferred)
-        """The async and batch steps downstream."""
+        """The names of the async and batch steps downstream of this input."""
         self.source = task.watermarks.sources[node]
         self.sorter = sorter
         self.sorts = task.timing.sorts(node)
         self.moves_time = node.writer is None or in_order or self.sorts
-        """False if its records are so far out of order that only `observe` moves its time."""
+        """Whether processing a record advances the source's watermark.
+
+        False for an unsorted repartition topic whose records may be far out of order. Only
+        `observe` can advance the watermark of such a topic.
+        """
         self.rows: list[Row] = []
         self.times: Sequence[int] = ()
         self.index = 0
@@ -73,7 +96,7 @@ class InputQueue:
         self.idle = False
         self.free: Mapping[str, int] = {}
         self.read = 0
-        """See `SourceTimes`."""
+        """The offset up to which the topic has been read. See `SourceTimes.read`."""
         self._capped = self.sorts or not self.moves_time
         self._cap = self.source.cap = self.source.time if self._capped else FOREVER
         self._waits_for_watermark = self.sorts and not in_order
@@ -92,17 +115,21 @@ class InputQueue:
         self._taken = 0
         self._waiting = 0
         self.has_more = False
-        """Whether the partition has records that are not added yet."""
+        """Whether the partition has records that have not been added yet."""
         latest = task.saved.source(task.timing.topic(node)).latest
         self.clock = None if node.writer else ClockCheck(task, topic, self.source, latest)
         self._unplaced: list[Row] = []
-        """Rows from a jump in time on, which wait for the records that follow them."""
+        """Rows that have no sort time yet.
+
+        The first is a jump in time, which the clock check can judge only once it has seen more of
+        the following records.
+        """
 
     def __len__(self) -> int:
         return len(self.rows) - self.index + len(self._unplaced) + self._waiting
 
     def needs_input(self) -> bool:
-        """Whether it can go no further with the records that it has."""
+        """Whether the queue cannot provide another row until more records are added."""
         return self.index == len(self.rows) and not self._waiting
 
     def add(self, batch: InputBatch) -> None:
@@ -116,7 +143,7 @@ class InputQueue:
             self._waiting += count
 
     def observe(self, progress: UpstreamProgress) -> None:
-        """Take a watermark. It holds for the records that are not sorted or processed yet."""
+        """Receive a watermark. It applies to the records that are not yet sorted or processed."""
         earlier = -1 if self.node.writer is None else self.watermark
         self.watermark, self.idle = max(earlier, progress.watermark), progress.idle
         self.bound = self.watermark if self.idle else max(self.watermark, progress.cap)
@@ -125,7 +152,7 @@ class InputQueue:
             self._cap = self.source.cap = max(progress.cap, self.watermark)
 
     def fill(self) -> bool:
-        """Have rows ready, if any record may be processed."""
+        """Decode the next chunk if no rows are left, and return whether any row is ready."""
         if self.index == len(self.rows):
             if self.sorter is not None:
                 self._take_sorted(self.sorter)
@@ -139,18 +166,22 @@ class InputQueue:
         return ready
 
     def next_time(self) -> int:
-        """The place of the next row that is ready, or `FOREVER`."""
+        """Return the sort time of the next ready row, or `FOREVER` if there is none."""
         return self.times[self.index] if self.index < len(self.rows) else FOREVER
 
     def index_of_offset(self, offset: int) -> int:
-        """The index of the next row at or after that offset, or the end of the rows."""
+        """Return the index of the next row whose offset is at least `offset`, or `len(rows)`."""
         end = len(self.rows)
         if self._last_offset < offset:
             return end
         return next((n for n in range(self.index, end) if self._offsets[n] >= offset), end)
 
     def resume_point(self) -> tuple[int, Cursor]:
-        """With a sorter: the first offset that waits or `FOREVER`, and what is done after it."""
+        """Return where a restart would resume a sorted topic, as an offset and a cursor.
+
+        The offset is the lowest that is unprocessed, or `FOREVER`. The cursor identifies the
+        records after that offset that have already been processed.
+        """
         assert self.sorter is not None
         last = (self.times[self.index - 1], self._offsets[self.index - 1]) if self.index else None
         first = min([self.sorter.least_offset(), *self._offsets[self.index :]])
@@ -204,7 +235,8 @@ class InputQueue:
         headers: Sequence[Headers],
     ) -> None:
         columns: Sequence[Sequence[Any]]
-        self.rows, self.index = [], 0  # Freed first, so that the new rows reuse their memory.
+        # Free the old rows first, so that the new rows reuse their memory.
+        self.rows, self.index = [], 0
         extracted = self._extracted
         try:
             columns = *self._decoded(keys, values, times, headers), [None] * len(offsets)
@@ -219,7 +251,7 @@ class InputQueue:
         self.times, self._offsets = times_, offsets
 
     def advice(self) -> str | None:
-        """What to do about a bad record, if no record of the topic could be deserialized."""
+        """Return advice for a deserialization error, if no record has been readable yet."""
         if self._readable or self._task.saved.stream_time >= 0:
             return None
         return (
@@ -271,7 +303,8 @@ class InputQueue:
                 if type(time) is not int:
                     time = _milliseconds(time)
             else:
-                # A delete has no data to take a time from, and its own may close windows early.
+                # A tombstone has no value to extract a time from, and its own timestamp could close
+                # windows early. So fall back on the latest time seen.
                 known = latest if latest >= 0 else self._task.stream_time
                 time = self._of_delete(
                     extractor, key, timestamp, known if known >= 0 else timestamp

@@ -1,4 +1,19 @@
-"""Chooses a task's next records: those with the lowest time, once no earlier ones can come."""
+"""Merges a task's inputs in order of time, by choosing the queue whose records run next.
+
+A queue may run only as far as no earlier record can arrive on the inputs that it waits for
+(`Timing.waits`). Times here are the rows' sort times (see `inputs.py`). Each of those other inputs
+limits the queue as follows:
+
+| The other input                              The queue may run
+| -------------------------------------------  ---------------------------------------------------
+| has rows ready                               up to the time of that input's next row
+| is a sorted repartition topic with no rows   up to that input's `bound`, or its `free` offset
+| has no rows, but records yet to be fetched   not at all
+| has nothing to fetch                         without limit
+
+At equal times a table's records go first, so that a stream's record finds the row with its own
+timestamp. Other ties are broken by topic name.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +30,19 @@ from barnabas.streams.topology.windows import FOREVER
 
 @dataclass(frozen=True, slots=True)
 class Ordering:
-    """How the repartition topics of a task are read."""
+    """Describes how a task reads its repartition topics."""
 
     timing: Timing
     in_order: frozenset[SourceNode] = frozenset()
-    """Those that are written in order of time, so that each record is also a watermark."""
+    """The sources whose topics are written in order of time, so each record is also a watermark."""
     sorters: Mapping[str, Sorter] = field(default_factory=dict)
-    """By topic."""
+    """The sorter of each topic that has one."""
     absent: Collection[str] = ()
-    """The topics that have too few partitions to have one for this task."""
+    """The topics that have no partition with this task's number."""
 
 
 class Turn(NamedTuple):
-    """A queue may run up to the index `stop` of its rows, while they are no later than `limit`."""
+    """Permission for a queue to run its rows before index `stop`, up to the sort time `limit`."""
 
     queue: InputQueue
     limit: int
@@ -35,17 +50,17 @@ class Turn(NamedTuple):
 
 
 class Merge:
-    """The queues of a task. Of records with equal times, a table's go first; then it is by topic."""
+    """Holds the input queues of a task, and chooses between them."""
 
     def __init__(self, timing: Timing, new_queue: Callable[[str], InputQueue]) -> None:
         self._timing = timing
         self._new_queue = new_queue
         self.queues: dict[str, InputQueue] = {}
         self._awaited: dict[InputQueue, list[tuple[InputQueue, bool]]] = {}
-        """For each queue those that it waits for, and whether they go first at equal times."""
+        """For each queue, the queues that it waits for, and whether each of those wins a tie."""
 
     def queue(self, topic: str) -> InputQueue:
-        """The queue of a topic."""
+        """Return the queue of a topic, creating it on first use."""
         if topic not in self.queues:
             self.queues[topic] = self._new_queue(topic)
             self._awaited.clear()
@@ -65,7 +80,11 @@ class Merge:
         return self._awaited[queue]
 
     def _fill(self, wait_for: Collection[str]) -> list[InputQueue]:
-        """The queues that have rows ready. An overtaken input holds the watermark at its next."""
+        """Fill all queues, and return those that have rows ready.
+
+        Also cap the task's watermark at the next row of each input that other inputs may run ahead
+        of (`Timing.overtaken`).
+        """
         ready = [queue for queue in self.queues.values() if queue.fill()]
         for node in self._timing.overtaken:
             if own := [queue for queue in self.queues.values() if queue.node is node]:
@@ -76,7 +95,10 @@ class Merge:
         return ready
 
     def next_turn(self, wait_for: Collection[str]) -> Turn | None:
-        """None if no queue can run. `wait_for` has the topics with records yet to be fetched."""
+        """Choose the queue to run next, or return None if no queue can run.
+
+        `wait_for` names the topics that have records yet to be fetched.
+        """
         ready = self._fill(wait_for)
         if len(ready) > 1:
             ready.sort(key=InputQueue.next_time)
@@ -99,7 +121,11 @@ class Merge:
         return None
 
     def lift(self, wait_for: Collection[str]) -> None:
-        """Move each source's time towards its watermark, but past no record that comes first."""
+        """Advance each source's time towards the watermark that its queue has received.
+
+        The time stops at the next unprocessed record of the queue, or of any input that the queue
+        waits for. Going further would make that record late.
+        """
         self._fill(wait_for)
         for queue in self.queues.values():
             if (time := min(queue.watermark, queue.next_time())) <= queue.source.time:

@@ -1,7 +1,12 @@
-"""The metadata of a committed offset: a task's times, in Java's format as long as that fits.
+"""Encodes a task's times in the metadata of its committed offsets.
 
-Brokers take 4,096 characters by default. A task with too many times for that writes a compact
-format, in which most watermarks share one default and the other entries go by a hash of their name.
+A task reads this metadata after a restart, to resume its watermarks. Other tasks read it to learn
+how far the task has written its repartition topics (see `barnabas.streams.watermarks`).
+
+The metadata is the stream time and a set of named 64-bit entries. It uses Java's format as long as
+that fits: brokers accept 4,096 characters by default. A task with too many entries writes a compact
+format instead. There the watermarks that are equal share one default value, and the other entries
+are identified by a hash of their name.
 """
 
 from __future__ import annotations
@@ -30,9 +35,12 @@ _WATERMARK: Final = ":watermark"
 _HELD: Final = ":held"
 _AS_READ: Final = ":as-read"
 EMITTED: Final = ":emitted"
-"""Ends the name of a store's closed bound: entries up to that time are final or gone."""
+"""The suffix of the entry that holds a store's *closed bound*.
+
+The store's contents up to that time are final or have expired.
+"""
 EXACT: Final = "="
-"""Begins the name of an entry that the compact format must keep as it is."""
+"""The prefix of entries that the compact format must never drop or replace by its default."""
 
 
 class SinkTimes(NamedTuple):
@@ -40,14 +48,17 @@ class SinkTimes(NamedTuple):
 
     watermark: int
     bound: int
-    """It sends nothing earlier from now on."""
+    """The task will send no record with a time before this. It is at least `watermark`."""
     sent: int
-    """The latest time that it has reached."""
+    """The largest time that the task has sent, or its watermark if that is larger."""
     held: int
-    """Without new input it sends nothing earlier."""
+    """The earliest time of a result that is still held back, or `FOREVER`.
+
+    Unless the task gets new input, it sends nothing earlier.
+    """
 
     def entries(self, topic: str) -> dict[str, int]:
-        """As `TaskTimes.sink` reads them."""
+        """Return the metadata entries that `TaskTimes.sink` reads back."""
         found = {f"{topic}:sent": self.sent, f"{EXACT}{topic}:out": self.watermark}
         if self.bound != self.watermark:
             found[f"{EXACT}{topic}:bound"] = self.bound
@@ -55,34 +66,34 @@ class SinkTimes(NamedTuple):
 
 
 class SourceTimes(NamedTuple):
-    """How far a task has processed a source."""
+    """How far a task has processed a source. `time` and `cap` are those of its `SourceTime`."""
 
     time: int = -1
     cap: int = FOREVER
     read: int = 0
-    """The records before this offset are processed, or wait for a later watermark."""
+    """For a sorted topic: all records before this offset are processed or wait in the sorter."""
     waiting: int = 0
-    """1 if results or expiry wait for its time to advance."""
+    """1 if held results or expiring entries are waiting for the source's time to advance."""
     sweeping: int = 0
     """1 if the task has yet to delete rows that have expired."""
     behind: int = 0
-    """By how much `time` is past what the partition's own clock shows. See `ClockCheck.latest`."""
+    """How far the producers' current time (`latest`) is behind `time`."""
     reported: bool = True
-    """False if an earlier release wrote the metadata."""
+    """False if the metadata comes from an earlier release, which did not write these times."""
 
     @property
     def latest(self) -> int:
-        """See `ClockCheck.latest`."""
+        """The current time of the partition's producers. See `ClockCheck.latest`."""
         return self.time - self.behind
 
     def entries(self, topic: str) -> dict[str, int]:
-        """As `TaskTimes.source` reads them."""
+        """Return the metadata entries that `TaskTimes.source` reads back. Defaults are left out."""
         values = zip(self._fields, self, SourceTimes(FOREVER), strict=True)
         return {f"{EXACT}{topic}:{name}": value for name, value, usual in values if value != usual}
 
 
 def cursor_entries(topic: str, cursor: Cursor) -> dict[str, int]:
-    """As `TaskTimes.cursor` reads them."""
+    """Return the metadata entries that `TaskTimes.cursor` reads back."""
     return {f"{EXACT}{topic}:{name}": value for name, value in cursor._asdict().items()}
 
 
@@ -100,24 +111,27 @@ class TaskTimes:
 
     stream_time: int = -1
     watermark: int = FOREVER
-    """No operator's watermark is later. `FOREVER` in a task that does not wait for upstream tasks."""
+    """The largest watermark of any operator. `FOREVER` if the task reads no repartition topic."""
     held: int = FOREVER
     """The earliest timestamp of a result that an operator has yet to emit."""
     named: Mapping[str, int] = field(default_factory=dict)
     hashed: Mapping[bytes, int] = field(default_factory=dict)
     default: int | None = None
-    """In the compact format, the time of each watermark that is not in `hashed`."""
+    """In the compact format, the value of every watermark that is not in `hashed`."""
     keys_as_read: bool | None = False
-    """See `KeysAsRead`. None if Java or release 0.1.0 wrote the metadata."""
+    """Whether the task uses `KeysAsRead`. None if Java or release 0.1.0 wrote the metadata."""
 
     def get(self, name: str, missing: int = -1) -> int:
-        """The value of an entry."""
+        """Return the value of an entry, or `missing`."""
         if self.default is None:
             return self.named.get(name, missing)
         return self.hashed.get(_hashed(name), self.default if _has_default(name) else missing)
 
     def horizon(self, store: str) -> int:
-        """The time by which a store's entries may expire: processing resumes no earlier."""
+        """Return the time by which a store's entries may expire.
+
+        That is safe after a restart, because processing does not resume at an earlier time.
+        """
         own = min(self.get(f"{store}:time", self.stream_time), self.watermark)
         return self.get(f"{EXACT}{store}:horizon", own)
 
@@ -125,9 +139,12 @@ class TaskTimes:
         """The times of a repartition topic that the task writes."""
         sent = self.get(f"{topic}:sent", self.stream_time)
         if (watermark := self.get(f"{EXACT}{topic}:out", FOREVER)) == FOREVER:
-            if self._has_exact_entries():  # A deployment has added the topic.
+            # A new deployment has added the topic, so nothing has been sent to it yet.
+            if self._has_exact_entries():
                 return SinkTimes(-1, -1, -1, FOREVER)
-            watermark = min(sent, self.watermark, self.held)  # All that earlier releases wrote.
+            # Earlier releases wrote no entry for the sink's watermark, so derive it from what they
+            # did write.
+            watermark = min(sent, self.watermark, self.held)
             return SinkTimes(watermark, watermark, sent, self.held)
         bound = self.get(f"{EXACT}{topic}:bound", watermark)
         return SinkTimes(watermark, bound, sent, self.get(f"{EXACT}{topic}:held", FOREVER))
@@ -145,12 +162,15 @@ class TaskTimes:
         return SourceTimes(time, self.get(f"{prefix}cap", FOREVER), read, waiting, sweeping, behind)
 
     def cursor(self, topic: str) -> Cursor:
-        """Which records of a repartition topic after the committed offset are processed."""
+        """Return the cursor that identifies the processed records after the committed offset."""
         usual = Cursor()._asdict().items()
         return Cursor(*(self.get(f"{EXACT}{topic}:{name}", value) for name, value in usual))
 
     def encode(self) -> str:
-        """Base64 of version 2, the stream time, and the count and entries of the other times."""
+        """Return the metadata as Base64, in Java's format if that fits and otherwise compactly.
+
+        Java's format is the version (2), the stream time, the number of entries, and the entries.
+        """
         own = {_WATERMARK: self.watermark, _HELD: self.held}
         times = {**self.named, **{name: time for name, time in own.items() if time != FOREVER}}
         if self.keys_as_read is not None:
@@ -164,7 +184,8 @@ class TaskTimes:
     def _compact(self) -> bytes:
         times = {name: time for name, time in self.named.items() if _has_default(name)}
         exact = [(t, name) for name, t in self.named.items() if name.startswith(EXACT)]
-        exact += [(1, EXACT)] if exact else []  # The hashes do not show that there are any.
+        # Hashes hide the `EXACT` prefix, so add a marker that shows that such entries exist.
+        exact += [(1, EXACT)] if exact else []
         closed = [(t, name) for name, t in self.named.items() if name.endswith(EMITTED)]
         if len(exact) > _MAX_ENTRIES:
             raise StreamsError(
@@ -173,17 +194,20 @@ class TaskTimes:
             )
         ((default, count),) = Counter(times.values() or [-1]).most_common(1)
         if len(exact) + len(times) - count > _MAX_ENTRIES:
-            # To resume too early repeats results; to resume too late loses them.
+            # Some watermarks will not fit, and will resume from the default. Make that the
+            # smallest: resuming too early only repeats results, whereas resuming too late loses
+            # them.
             default = min(times.values())
         others = sorted(((t, name) for name, t in times.items() if t != default), reverse=True)
-        kept = [*exact, *others, *closed][:_MAX_ENTRIES]  # A watermark implies its closed bound.
+        # Closed bounds are the first to be cut off, because a store's watermark implies its bound.
+        kept = [*exact, *others, *closed][:_MAX_ENTRIES]
         entries = (_ENTRY.pack(_hashed(name), time) for time, name in kept)
         head = _HEAD.pack(self.stream_time, self.watermark, self.held, default)
         return b"".join([_COMPACT_AS_READ if self.keys_as_read else _COMPACT, head, *entries])
 
     @classmethod
     def decode(cls, text: str | None) -> TaskTimes:
-        """The reverse. Metadata that another tool wrote gives no times."""
+        """Parse the result of `encode`. Metadata that another tool wrote gives an empty result."""
         try:
             data = base64.b64decode(text or "", validate=True)
             if data[:1] in (_COMPACT, _COMPACT_AS_READ):
@@ -205,15 +229,16 @@ class TaskTimes:
 
     @classmethod
     def latest(cls, texts: Iterable[str | None]) -> TaskTimes:
-        """The times of a task, given the metadata of each of its inputs.
+        """Combine the metadata of all inputs of a task into the task's times.
 
-        Those differ if a deployment has merged tasks. Each then has the times of its own stores.
+        The inputs normally have the same metadata. It differs if a deployment has merged several
+        tasks into one. Each input then has the times of the stores of its former task.
         """
         found = [cls.decode(text) for text in dict.fromkeys(texts) if text] or [cls()]
         newest = max(found, key=lambda times: times.stream_time)
         if len(found) == 1:
             return newest
-        # Sorted, so that the largest value of each entry stays.
+        # Sorting puts the largest value of each name last, so the dict keeps that value.
         named = dict(sorted(entry for times in found for entry in times.named.items()))
         hashed = [entry for times in found for entry in times.hashed.items()]
         hashed += [(_hashed(name), time) for name, time in named.items()]

@@ -1,4 +1,12 @@
-"""The watermark where it leaves a task: at the sinks of repartition topics."""
+"""The writing side of a repartition topic, where the watermark leaves a task.
+
+Time reaches the reading tasks in two ways:
+
+- Each record has a *sort time* (`place` in the code), by which the reader orders it. Where that
+  differs from the record's timestamp, it is sent in a header. `sorter.py` has the rules.
+- Each commit includes the sink's watermark (`SinkTimes`). From those of all writers,
+  `barnabas.streams.watermarks` derives the watermark of the topic.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +23,7 @@ def _emits_once(node: Node) -> bool:
 
 
 class Outlet:
-    """What one task has sent to one repartition topic."""
+    """Tracks the times of the records that one task sends to one repartition topic."""
 
     def __init__(self, task: Task, node: SinkNode) -> None:
         self._task = task
@@ -30,7 +38,7 @@ class Outlet:
         self._written = False
 
     def placing(self, write: Step) -> Step:
-        """The sink's step, which also gives a record its place where the reader needs that."""
+        """Wrap a sink's step, to add the sort-time header to the records that need one."""
         task, mark, timing = self._task, self._mark, self._task.timing
         sorts = any(each.writer is self._node and timing.sorts(each) for each in timing.sources)
         headers = task.output(self.topic).headers
@@ -57,12 +65,14 @@ class Outlet:
         return step
 
     def times(self) -> SinkTimes:
-        """What to commit, after a flush."""
+        """Return the sink's times for a commit. Call it once per commit, after the flush."""
         mark, input_time = self._mark, max(source.time for source in self._sources)
         if self._written:
             self._bound = -1
         elif input_time > self._input_time:
-            # A processor that sets timestamps and forwards nothing must not stop other tasks.
+            # The input has advanced but nothing was sent, so let the bound follow the input.
+            # Otherwise a processor that sets timestamps and forwards nothing would block the
+            # reading tasks.
             self._bound = mark.ceiling(input_time)
         self._input_time, self._written = input_time, False
         sent, bound = max(self._sent, mark.time), max(self._bound, mark.time)

@@ -1,11 +1,31 @@
 """Puts the records of a repartition topic in order of time.
 
-A record's place is its timestamp, or its writer's watermark if that was later. For a record from
-a clock that runs ahead, it is the time that its writer had reached. A header carries that place. So each writer's records keep their order, and a record is late behind the repartition
-exactly if it would have been late before it.
+Several upstream tasks write each partition, and one may be far ahead of another. The sorter keeps
+the records until the topic's watermark has reached them. It then releases them in order of *sort
+time* (`place` in the code), and by offset where those are equal.
 
-The topic itself keeps the records that wait: the committed offset is that of the first one, and a
-`Cursor` says which later ones are done. What does not fit into memory goes to scratch pages.
+The writing task chooses the sort time (`outlets.py`), and sends it in the header `PLACE_HEADER` if
+it differs from the timestamp:
+
+- Normally the sort time is the record's timestamp.
+- If the writer's watermark was later than that, the sort time is the watermark.
+- For a record from a clock that runs ahead, it is the time that the writer had reached.
+- A table's update never gets an earlier sort time than the record that was sent before it.
+
+So each writer's records keep their order, and a record is late after the repartition exactly if it
+would have been late before it. A record that arrives after a later one has been released gets that
+record's sort time, so the released sort times never decrease.
+
+A record is in one of three states:
+
+| in memory  in `_records`; `add` puts it there
+| spilled    in a scratch page; when memory is full, the later half of `_records` is spilled
+| released   returned by `take`, which first reads back any page that has earlier records
+
+The sorter needs no changelog, because the topic itself still has the waiting records. The task
+commits the lowest offset that is unprocessed, together with a `Cursor` that identifies the
+processed records after it. After a restart the task reads from that offset, and `add` discards the
+records that the cursor covers.
 """
 
 from __future__ import annotations
@@ -25,38 +45,41 @@ from barnabas.streams.topology.windows import FOREVER
 
 PLACE_HEADER: Final = "__barnabas.watermark"
 _RECORD_BYTES: Final = 260
-"""What Python needs for a waiting record, apart from its content."""
+"""An estimate of Python's memory overhead for one waiting record, on top of its content."""
 _PAGES_PER_SPILL: Final = 8
 
 Waiting: TypeAlias = tuple[int, int, int, bytes | None, bytes | None, Headers]
-"""A record's place, offset, timestamp, key, value and headers."""
+"""A waiting record: sort time, offset, timestamp, key, value and headers."""
 
 _OFFSET, _KEY, _VALUE, _HEADERS = itemgetter(1), itemgetter(3), itemgetter(4), itemgetter(5)
 
 
 class Scratch(Protocol):
-    """Numbered pages outside of memory. They need not survive a restart."""
+    """Stores numbered pages of spilled records outside memory. They may be lost at a restart."""
 
     def put(self, number: int, data: bytes, /) -> None:
-        """Keep a page."""
+        """Store a page."""
         ...
 
     def pop(self, number: int, /) -> bytes:
-        """Return a page, and forget it."""
+        """Return a page, and delete it."""
         ...
 
 
 class Cursor(NamedTuple):
-    """The last record that was processed."""
+    """The position in a sorted topic: the sort time and offset of the last processed record."""
 
     place: int = -1
     offset: int = -1
     end: int = 0
-    """How far the topic had been read when that place was reached. Records that came after that
-    with an earlier place were given this one."""
+    """The offset up to which the topic had been read when this sort time was first released.
+
+    A record from this offset on that has an earlier sort time arrived too late for its position. It
+    was treated as having this sort time.
+    """
 
     def covers(self, place: int, offset: int) -> bool:
-        """Whether a record has been processed."""
+        """Whether the record with this sort time and offset has been processed."""
         if place < self.place and offset < self.end:
             return True
         return place <= self.place and offset <= self.offset
@@ -64,18 +87,18 @@ class Cursor(NamedTuple):
 
 class _Page(NamedTuple):
     first: tuple[int, int]
-    """The place and offset of its first record."""
+    """The sort time and offset of the page's first record."""
     least_offset: int
     number: int
 
 
 def without_place(headers: Headers) -> Headers:
-    """The headers that the application gave a record."""
+    """Return a record's headers without the sort-time header."""
     return headers[:-1] if headers and headers[-1][0] == PLACE_HEADER else headers
 
 
 def places_of(times: Sequence[int], headers: Sequence[Headers]) -> list[int]:
-    """The place of each record of a repartition topic."""
+    """Return the sort time of each record: the one in its header, or else its timestamp."""
     return [
         INT64.unpack(sent[-1][1] or b"")[0] if sent and sent[-1][0] == PLACE_HEADER else time
         for time, sent in zip(times, headers, strict=True)
@@ -90,10 +113,13 @@ def _size(records: list[Waiting]) -> int:
 
 
 class Sorter:
-    """The records that were read and not yet taken. About `max_bytes` of them are in memory."""
+    """Holds one partition's records until they can be released in order of time.
+
+    About `max_bytes` of them stay in memory, and the rest go to `scratch`.
+    """
 
     def __init__(self, cursor: Cursor, start: int, scratch: Scratch, max_bytes: int) -> None:
-        """`cursor` was committed together with the offset `start`."""
+        """Resume from a commit that had the offset `start` and this `cursor`."""
         self._scratch = scratch
         self._max_bytes = max_bytes
         self._resumed = self._last = self._before_take = cursor
@@ -105,9 +131,10 @@ class Sorter:
         self.size_bytes = 0
 
     def add(self, batch: InputBatch) -> None:
-        """Take the next records of the topic."""
+        """Add the next records of the topic, except those that were processed before a restart."""
         offsets, times, headers = batch.offsets, batch.timestamps, batch.headers
-        if offsets[0] < self._end:  # The topic was truncated or made again.
+        # The offsets went backwards, so the topic was truncated or recreated.
+        if offsets[0] < self._end:
             self._resumed = self._last = self._before_take = Cursor()
         places = times
         if any(headers):
@@ -125,9 +152,11 @@ class Sorter:
         self._admit(list(records))
 
     def take(self, watermark: int, limit: int) -> list[Waiting]:
-        """The next records, in order, whose places are at or before the watermark."""
+        """Remove and return, in order, up to `limit` records with sort times up to `watermark`."""
         if self._end < max(self._resumed.end, self._resumed.offset + 1):
-            return []  # A new cursor would forget the processed records that are yet to be read.
+            # After a restart, release nothing until all records that the old cursor covers have
+            # been read again. A new cursor would not remember that they were processed.
+            return []
         while True:
             self._sort()
             stop = min([(watermark + 1, 0), *(page.first for page in self._pages[:1])])
@@ -143,7 +172,11 @@ class Sorter:
         return taken
 
     def cursor(self, processed: tuple[int, int] | None) -> Cursor:
-        """The cursor at the place and offset of a record of the last `take`, or before them all."""
+        """Return the cursor that says how far the records of the last `take` have been processed.
+
+        `processed` is the sort time and offset of the last processed one, or None if none of them
+        has been processed yet.
+        """
         before = self._before_take
         if processed is None:
             return before
@@ -151,7 +184,7 @@ class Sorter:
         return Cursor(place, offset, before.end if place == before.place else self._end_at_take)
 
     def least_offset(self) -> int:
-        """That of the first record that waits, or `FOREVER`."""
+        """Return the lowest offset of any waiting record, or `FOREVER` if there is none."""
         spilled = (page.least_offset for page in self._pages)
         return min([min(map(_OFFSET, self._records), default=FOREVER), *spilled])
 

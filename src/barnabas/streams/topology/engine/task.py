@@ -1,4 +1,9 @@
-"""The state that the steps of one task share: the current record, time, stores and outputs."""
+"""The state that the steps of one task share: the current record, time, stores and outputs.
+
+A step is called with only a key, a value and a timestamp. It finds everything else in the `Task`,
+such as the record's headers and offset. Steps also report dropped, late and failed records through
+the task.
+"""
 
 from __future__ import annotations
 
@@ -47,13 +52,13 @@ class TooFarAhead(ValueError):
 
 @dataclass(slots=True)
 class TaskMetrics:
-    """Counts since the task was opened."""
+    """Counters that start at zero when the task is opened."""
 
     processed: int = 0
     dropped: int = 0
-    """As Java's dropped-records: null keys, missed windows, records skipped after an error."""
+    """Like Java's dropped-records metric: null keys, missed windows, and skips after errors."""
     late: int = 0
-    """Records that came too late for a result that they belong to."""
+    """Records that arrived too late for a result that they belong to."""
     punctuations: int = 0
     dead_letters: int = 0
 
@@ -67,35 +72,43 @@ class Schedule:
     due: int
     punctuator: Callable[[int], object]
     watermark: Watermark | None = None
-    """The time that it follows. None is the wall clock."""
+    """The watermark that the punctuator follows, or None if it follows the wall clock."""
 
     def cancel(self) -> None:
-        """Do not call it again."""
+        """Stop calling the punctuator."""
         self.due = FOREVER
 
     def skip_past(self, time: int) -> None:
-        """Move to the first point of the grid after that time."""
+        """Advance `due` by whole intervals until it is after `time`."""
         if self.due <= time:
             self.due += ((time - self.due) // self.interval + 1) * self.interval
 
 
 class Deferred(Protocol):
-    """A step that collects records and handles them together."""
+    """An async or batch step, which collects records in `pending` and handles them together.
+
+    The executor calls `start` after each chunk of input. `batch_size` limits the size of those
+    chunks.
+    """
 
     pending: list[Any]
     batch_size: int
 
     def start(self) -> AsyncCalls | None:
-        """Handle the pending records, or return the calls to wait for."""
+        """Handle the pending records and return None, or return the async calls to await."""
         ...
 
     def finish(self, calls: AsyncCalls) -> None:
-        """Forward the results of those calls."""
+        """Forward the results, once the calls that `start` returned have finished."""
         ...
 
 
 class Task:
-    """See the module."""
+    """The mutable state of a running task, shared by its executor and all its steps.
+
+    `topic`, `row` and `headers` describe the current record. `stored` is set as well while a step
+    forwards a record that comes from a store or a cache instead of an input.
+    """
 
     def __init__(
         self,
@@ -113,11 +126,17 @@ class Task:
         self.partition = partition
         self.config = config
         self.survives_errors = config.processing_exception_handler is not log_and_fail
-        """False if an exception in a step ends the task, so that nothing of it is committed."""
+        """Whether the task may continue after a step raises.
+
+        If False, an exception ends the task, and its partly updated state is never committed.
+        """
         self.now_ms = 0
         self._accepted_ms = 0
         self.trusts_brokers: Callable[[str], bool] = lambda _topic: False
-        """Whether the timestamps of a topic's records go to `note_accepted`."""
+        """Says whether a timestamp in a topic proves that the brokers accept records of that time.
+
+        If so, the topic's timestamps are passed to `note_accepted`.
+        """
         self.topic: str | None = None
         self.row = NO_ROW
         self.headers: Headers = ()
@@ -128,7 +147,7 @@ class Task:
         self.punctuation_due = False
         self.commit_requested = False
         self.committing = False
-        """True while steps must finish all that they have collected."""
+        """True during the flush for a commit, when deferred steps must finish all their records."""
         self.metrics = TaskMetrics()
         self.stores: dict[str, Any] = {}
         self.global_stores: Mapping[str, Any] = {}
@@ -138,14 +157,14 @@ class Task:
         self.store_watermarks: dict[str, Watermark] = {}
         """The watermark of the operator that fills each store."""
         self.counters: dict[str, Callable[[], int]] = {}
-        """Other numbers that are committed with the offsets."""
+        """Further numbers to commit with the offsets: a function that reads each one, by name."""
         self.saved = TaskTimes()
         self.eager_flushes: list[Callable[[], None]] = []
-        """Flushes of the caches whose updates a later step needs one by one."""
+        """The `flush` of each cache that must not merge updates, because a later step needs all."""
         self.after_record: list[Callable[[], None]] = []
         self.after_flush: list[Callable[[], None]] = []
         self.restamping: dict[Node, Watermark] = {}
-        """The watermarks of the user's steps that may set timestamps."""
+        """The watermark of each processor or `map_batches` step, which may change timestamps."""
         self._last_late: tuple[str | None, int] = (None, -1)
         self.deferred: dict[str, Deferred] = {}
         self.stream_schedules: list[Schedule] = []
@@ -155,20 +174,21 @@ class Task:
         self._warnings: dict[str, int] = {}
 
     def output(self, topic: str) -> OutputBatch:
-        """The records that wait to be sent to a topic."""
+        """Return the batch that collects the records for a topic."""
         if topic not in self.outputs:
             self.outputs[topic] = OutputBatch(topic)
         return self.outputs[topic]
 
     def codec(self, serde: Any, internal_topic: str, part: Part) -> Codec:
-        """A serde bound to one of the application's own topics."""
+        """Bind a serde to one of the application's internal topics."""
         return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part)
 
     def note_accepted(self, timestamp: int) -> None:
-        """The brokers have stored a record with this timestamp, under their default limit.
+        """Note that the brokers, under their default limit, have stored a record with this time.
 
-        If it looks too far ahead from here, either this machine's clock is behind theirs, or they
-        have no limit. In both cases they accept its results too, so it must not be skipped.
+        If the timestamp looks too far ahead, either this machine's clock is behind the brokers'
+        clocks, or the brokers have no limit. In both cases they will accept the record's results
+        too, so the record must not be skipped.
         """
         if self.now_ms + self.config.ahead_limit_ms < timestamp < YEAR_9999_MS:
             self._accepted_ms = max(self._accepted_ms, timestamp)
@@ -197,11 +217,14 @@ class Task:
             )
 
     def reached(self, mark: Watermark) -> int:
-        """A record that has a later timestamp at that step comes from a clock that runs ahead."""
+        """Return the latest time that the task has reached at the step with this watermark.
+
+        A record that arrives there with a later timestamp comes from a clock that runs ahead.
+        """
         return max(self.stream_time, mark.reached)
 
     def stamp(self, mark: Watermark, timestamp: int, original: int) -> None:
-        """`Watermarks.stamp`, unless the record is ahead."""
+        """Call `Watermarks.stamp`, unless the result or its input has a time too far ahead."""
         if timestamp <= self.now_ms + self.config.timestamp_skew_max_ms:
             if original <= self.stream_time or original <= mark.reached:
                 self.watermarks.stamp(mark, timestamp, original)
@@ -216,7 +239,7 @@ class Task:
         punctuator: Callable[[int], object],
         start_ms: int | None,
     ) -> Schedule:
-        """Add a punctuator, which follows that watermark or else the wall clock."""
+        """Add a punctuator that follows `watermark`, or the wall clock if that is None."""
         if start_ms is None:
             start_ms = self.now_ms + interval if watermark is None else 0
         schedule = Schedule(node, interval, start_ms, punctuator, watermark)
@@ -229,15 +252,19 @@ class Task:
         return schedule
 
     def origin(self) -> Origin:
-        """The record in process."""
+        """Return the context of the current record, which `enter` can restore later."""
         return self.topic, self.row, self.headers, self.stored
 
     def enter(self, origin: Origin = (None, NO_ROW, (), None)) -> None:
-        """Make that record, or none, the one in process."""
+        """Make `origin` the current record. Without an argument, clear the current record."""
         self.topic, self.row, self.headers, self.stored = origin
 
     def emit(self, stored: Stored, step: Step, key: Any, value: Any, time: int) -> None:
-        """Pass on a record that was held back."""
+        """Pass a record from a store to `step`.
+
+        `stored` has the record's bytes, which go to the late-records topic if it turns out to be
+        late.
+        """
         before, self.stored = self.stored, stored
         try:
             step(key, value, time)
@@ -245,12 +272,12 @@ class Task:
             self.stored = before
 
     def pass_on_updates(self) -> None:
-        """Forward the updates that must not wait in a cache."""
+        """Flush the caches whose updates must be forwarded one by one."""
         for flush in self.eager_flushes:
             flush()
 
     def record_done(self) -> None:
-        """Do what waits for the end of each record."""
+        """Run the cache flushes and other actions that follow each record."""
         self.pass_on_updates()
         for action in self.after_record:
             action()
@@ -261,9 +288,9 @@ class Task:
         self.warn(f"Dropped a record: {reason}")
 
     def late(self, message: str, timestamp: int, watermark: int | None, remedy: str | None) -> None:
-        """Count a late record, and copy it to the topic for those.
+        """Count and log a late record, and copy it to the late-records topic if there is one.
 
-        `watermark` is None if the record came in time, and the topology has delayed it.
+        `watermark` is None if the record arrived on time and was delayed by the topology itself.
         """
 
         def detail() -> str:
@@ -288,7 +315,8 @@ class Task:
             if found.topic is not None:
                 facts |= {"topic": found.topic, "partition": self.partition, "offset": found.offset}
             added = tuple((f"__streams.late.{name}", str(v).encode()) for name, v in facts.items())
-            # With its own time, retention might delete it at once.
+            # The copy gets the current time. With the record's old timestamp, retention might
+            # delete it immediately.
             self.output(topic).append(found.key, found.value, self.now_ms, found.headers + added)
 
     def _why_late(self, timestamp: int, watermark: int) -> str:
@@ -304,7 +332,7 @@ class Task:
         return "the input is out of order"
 
     def error_context(self, node: str | None) -> ErrorContext:
-        """The record in process, as a handler sees it."""
+        """Describe the current record for an error handler."""
         offset, _, _, _, headers, _, key, value, timestamp = self.row
         partition = -1 if self.topic is None else self.partition
         return ErrorContext(
@@ -319,9 +347,10 @@ class Task:
         context: ErrorContext | None = None,
         advice: str | None = None,
     ) -> None:
-        """Ask the stage's handler. Returns if the record is to be skipped, or raises `RecordError`.
+        """Pass an error to its stage's handler. Raise `RecordError` unless it skips the record.
 
-        `advice` replaces that to skip such records, where the program is more likely at fault.
+        The message normally ends by explaining how to skip such records. Pass `advice` to replace
+        that ending where the program is more likely at fault than the record.
         """
         context = context or self.error_context(node)
         if isinstance(error, ProgramError) and context.topic is not None:
@@ -331,7 +360,8 @@ class Task:
         setting = f"{stage}_exception_handler"
         summary = f"{stage.capitalize()} failed at {context}: {type(error).__name__}: {error}"
         if isinstance(error, RegistryUnavailable) or is_exhaustion(error):
-            raise RecordError(summary, context) from error  # Not the record's fault: never skip it.
+            # The record is not at fault, so it must never be skipped.
+            raise RecordError(summary, context) from error
         handler = getattr(self.config, setting)
         skips = isinstance(error, TooFarAhead) and not error.stops and handler is log_and_fail
         try:
@@ -354,19 +384,22 @@ class Task:
     def warn(
         self, message: str, error: Exception | None = None, detail: Callable[[], str] = str
     ) -> None:
-        """Log a problem of the record in process."""
+        """Log a problem with the current record. Repeats of a message are mostly suppressed."""
         if count := self._count_warning(message):
             where = self.error_context(None)
             log.warning("%s, at %s (%d so far).%s", message, where, count, detail(), exc_info=error)
 
     def _count_warning(self, kind: str) -> int:
-        """0 but for the 1st, 10th, 100th... time, so that bad records do not fill the log."""
+        """Count a warning. Return the count if it is 1, 10, 100 and so on, and otherwise 0.
+
+        Callers log only when the result is not 0, so that bad records do not fill the log.
+        """
         count = self._warnings[kind] = self._warnings.get(kind, 0) + 1
         return count if str(count).rstrip("0") == "1" else 0
 
 
 def _unparsed(value: object, error: Exception) -> str | None:
-    """Advice, if a step has taken raw bytes or text for a parsed value."""
+    """Return advice if the error suggests that a step treated raw bytes or text as parsed data."""
     if not isinstance(value, bytes | str) or not isinstance(error, TypeError | AttributeError):
         return None
     if re.search(r"(byte|string) indices|^'(bytes|str)' object|bytes-like", str(error)) is None:
@@ -379,7 +412,11 @@ def _unparsed(value: object, error: Exception) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Wiring:
-    """What an operator builds its step from."""
+    """The argument of an operator: the task, the node, and the steps downstream of the node.
+
+    `children` has the step of each child, by name. `late` passes a record to the node's
+    `late_records()` stream, and is None if there is no such stream.
+    """
 
     task: Task
     node: ProcessorNode
@@ -395,11 +432,14 @@ class Wiring:
 
     @property
     def is_sorted(self) -> bool:
-        """Whether its records come through a repartition topic, in order of time."""
+        """Whether the node gets records from a repartition topic that its task sorts by time."""
         return any(map(self.task.timing.sorts, sources_of(self.node)))
 
     def watermark(self, *stores: str) -> Watermark:
-        """The watermark of the operator that fills these stores. It is committed by their names."""
+        """Return the watermark of the operator that fills these stores, and add this node to it.
+
+        The watermark is saved in each commit under the stores' names.
+        """
         task = self.task
         if (mark := task.store_watermarks.get(stores[0])) is None:
             saved = max(task.saved.get(f"{task.stored_name(name)}:time") for name in stores)
@@ -409,7 +449,10 @@ class Wiring:
         return mark
 
     def restamping_watermark(self) -> Watermark:
-        """The watermark of a user's step, which must report its results to `Task.stamp`."""
+        """Create the watermark of a user's step that may change timestamps.
+
+        The step must call `Task.stamp` for each result that it forwards.
+        """
         task = self.task
         name = EXACT + task.timing.restamping[self.node]
         mark = task.watermarks.at([self.node])
@@ -419,7 +462,7 @@ class Wiring:
         return mark
 
     def connected_store(self, name: str) -> Any:
-        """A store that this node may use."""
+        """Return a store that is connected to this node, or a global store."""
         if name in self.node.stores:
             return self.task.stores[name]
         if name in self.task.global_stores:

@@ -1,9 +1,39 @@
-"""The watermark inside a task. All closing, expiry and lateness read it.
+"""The watermark inside a task. It decides when windows close, entries expire and records are late.
 
-It starts at the sources, as the largest time that they have processed or were lifted to, and runs
-along the edges of the topology whether or not a record does. Where paths meet it is the largest of
-theirs, since a task takes its inputs in order of time. A step that holds results back passes on
-only a time at or before all results that it may yet emit.
+The watermark at a point of the topology is the event time up to which the input there counts as
+complete. It starts at the sources (`SourceTime`). `Watermarks.advance` carries it along the edges
+of the topology, even where no record passes, so that a filter does not keep windows open. Each
+operator that depends on time has a `Watermark`.
+
+These events move it:
+
+| Event                                            Effect
+| -----------------------------------------------  ----------------------------------------------
+| The executor takes a record with a later time    `SourceTime.time` rises, before the record runs
+| Other tasks have progressed (`Merge.lift`)       `SourceTime.time` rises without a record
+| `window.idle.close.ms` passes without input      `SourceTime.time` follows the wall clock
+| A user's step forwards a new timestamp           `Watermark.stamped` rises
+
+The second row is how time crosses a repartition topic, and how an idle partition follows the busy
+ones. `barnabas.streams.watermarks` computes those times from the commits of all tasks.
+
+`advance` visits the operators from upstream to downstream. For each it updates three times:
+
+1. `reached` is the largest time of the sources and steps upstream. The largest is correct because a
+   task merges its inputs in order of time.
+2. `time` is the watermark itself. It is `reached`, limited by *caps* and *holds*. A source whose
+   records may lag the other inputs has a cap. A step that delays its results, such as `suppress` or
+   an outer join, has a `Hold`. When `time` reaches `due`, the operator's `fire` is called.
+3. `released` is set to `time` after `fire` has emitted all that was due.
+
+Invariants:
+
+- `time` never decreases, so a window that has closed stays closed.
+- A step with a hold passes on no time later than a result that it may still emit. Otherwise its own
+  results would be late downstream. That is why holds use `released`, and not `time`.
+- A store expires entries by its `Horizon`, which also waits for the steps that read the store.
+
+`operators/windowed.py` says exactly when a window closes and a record is late.
 """
 
 from __future__ import annotations
@@ -24,46 +54,56 @@ class SourceTime:
 
     time: int = -1
     cap: int = FOREVER
-    """Records from this time on may still come, although other sources are further."""
+    """An upper limit for the watermarks downstream of this source.
+
+    Records from this time on may still arrive here, even though other sources are further ahead.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """How a step holds the watermark back."""
+    """Describes how a step that delays its results holds the downstream watermark back."""
 
     passes: Callable[[int], int]
-    """From the watermark at the step, the watermark behind it."""
+    """Maps the watermark at the step to the watermark downstream of it."""
     is_active: Callable[[], bool]
-    """False if nothing is held. It is called often, and may err towards True."""
+    """Returns whether the step holds any results. It is called often, and may err towards True."""
     earliest: Callable[[], int] = lambda: FOREVER
-    """After a flush: a time at or before all results that are held."""
+    """Returns a lower bound for the times of the held results. Valid only after a flush."""
 
 
 @dataclass(eq=False, slots=True)
 class Watermark:
-    """The watermark at one operator, which may have several nodes. `time` never decreases."""
+    """The watermark at one operator, which may have several nodes. `time` never decreases.
+
+    `Watermarks.link` fills in `sources`, `caps` and `holders` with what lies upstream.
+    """
 
     nodes: list[Node] = field(default_factory=list)
     time: int = -1
     due: int = FOREVER
-    """`fire` is called when the time has reached this."""
+    """`fire` is called when `time` has reached this value."""
     fire: Callable[[], object] = lambda: None
     hold: Hold | None = None
     stamped: int = FOLLOWS_INPUT
-    """At a user's step that sets timestamps: the largest so far, which is the watermark behind it.
-    -1 until a result shows whether it does, in this task or in another."""
+    """For a user's step that changes timestamps, the largest timestamp that it has forwarded.
+
+    That value is then the watermark downstream of the step. `FOLLOWS_INPUT` means that the step
+    keeps timestamps, so the watermark passes through it. -1 means that the step has had no result
+    in this task, and that other tasks have not shown it to keep timestamps.
+    """
     released: int = -1
-    """`time`, once all that was due by then is emitted."""
+    """The last value of `time` for which all due results have been emitted."""
     reached: int = -1
-    """What `time` would be if nothing held it back."""
+    """What `time` would be if no cap or hold limited it."""
     index: int = 0
     sources: list[SourceTime] = field(default_factory=list)
     caps: list[SourceTime] = field(default_factory=list)
     holders: list[Watermark] = field(default_factory=list)
-    """The nearest steps before it that have a `hold`."""
+    """The watermarks of the nearest upstream steps that have a `hold`."""
 
     def ceiling(self, time: int) -> int:
-        """That time, or the earliest at which a record may still arrive here."""
+        """Limit `time` to the earliest time at which a record may still arrive at this operator."""
         least = time
         for source in self.caps:
             if source.cap < least:
@@ -74,7 +114,7 @@ class Watermark:
         return least
 
     def passes(self, time: int) -> int:
-        """How far the watermark behind it may go, when other inputs have reached that time."""
+        """Return the limit for downstream watermarks, when other inputs have reached `time`."""
         if self.hold is None:
             return self.ceiling(time)
         if self.released < self.time or self.hold.is_active():
@@ -82,24 +122,27 @@ class Watermark:
         return self.hold.passes(max(self.released, self.ceiling(time)))
 
     def earliest_held(self) -> int:
-        """After a flush: a time at or before all results that it and the steps before it hold."""
+        """Return a lower bound for the times of results held here or upstream. Flush first."""
         own = FOREVER if self.hold is None else self.hold.earliest()
         return min([own, *(holder.earliest_held() for holder in self.holders)])
 
 
 @dataclass(eq=False, slots=True)
 class Horizon:
-    """The time by which a store's entries expire: no step that reads them is further behind."""
+    """The time by which a store's entries expire.
+
+    It follows the watermark of the store's writer, but waits for the steps that read the store.
+    """
 
     writer: Watermark
     readers: list[Watermark]
     follows_readers: bool
-    """Whether it also waits for a reader whose input is behind the writer's."""
+    """Whether the horizon also waits for a reader whose input is behind the writer's input."""
     time: int
 
 
 class Watermarks:
-    """All watermarks of a task. Operators get theirs with `at`; `link` then connects them."""
+    """All watermarks of a task. Operators create theirs with `at`, then `link` connects them."""
 
     def __init__(self, nodes: Sequence[Node], after_firing: Callable[[], None]) -> None:
         self._positions = {node: index for index, node in enumerate(nodes)}
@@ -109,12 +152,12 @@ class Watermarks:
         self.horizons: dict[str, Horizon] = {}
 
     def at(self, nodes: Iterable[Node], time: int = -1) -> Watermark:
-        """A watermark of the records that reach these nodes, which resumes at `time`."""
+        """Create a watermark for the records that reach these nodes, starting at `time`."""
         self.all.append(Watermark(list(nodes), time, released=time, reached=time))
         return self.all[-1]
 
     def link(self, overtaken: Collection[SourceNode]) -> None:
-        """Connect each watermark to the sources and holders before it."""
+        """Sort the watermarks, upstream first, and connect each to its sources and holders."""
         self.all.sort(key=lambda mark: max(map(self._positions.__getitem__, mark.nodes)))
         holders = {node: mark for mark in self.all if mark.hold for node in mark.nodes}
         for index, mark in enumerate(self.all):
@@ -136,7 +179,8 @@ class Watermarks:
     def advance(self, behind: Watermark | None = None) -> None:
         """Carry the sources' times through the task, and emit what becomes due, parents first.
 
-        A step that calls it while it forwards a record passes its own watermark as `behind`.
+        A step that calls this while it forwards a record passes its own watermark as `behind`. Only
+        the watermarks after that one are then updated.
         """
         for mark in self.all if behind is None else self.all[behind.index + 1 :]:
             time = mark.reached
@@ -165,7 +209,7 @@ class Watermarks:
                 horizon.time = time
 
     def advancer(self, source: SourceTime) -> Callable[[], None] | None:
-        """`advance` for when only this source has moved. None if there is nothing to advance."""
+        """Return the function to call when only `source` has moved, or None if none is needed."""
         if len(self.all) != 1 or len(self.horizons) != 1:
             return self.advance if self.all else None
         (mark,), (horizon,) = self.all, self.horizons.values()
@@ -173,7 +217,7 @@ class Watermarks:
             return self.advance
 
         def advance() -> None:
-            """The usual task has one window, and nothing that holds its time back."""
+            """The fast path for the usual task: one windowed store, and no caps or holds."""
             if mark.reached <= (time := source.time) < mark.due and time >= horizon.time:
                 mark.reached = mark.time = mark.released = horizon.time = time
             else:
@@ -182,7 +226,10 @@ class Watermarks:
         return advance
 
     def stamp(self, mark: Watermark, timestamp: int, original: int) -> None:
-        """A user's step is about to forward a record that it made of one with time `original`."""
+        """Update the watermark downstream of a user's step, which is about to forward a result.
+
+        `timestamp` is the result's timestamp, and `original` is that of the step's input record.
+        """
         if timestamp == original and mark.stamped in (-1, FOLLOWS_INPUT):
             stamped = FOLLOWS_INPUT
         else:

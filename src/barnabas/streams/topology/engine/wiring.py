@@ -1,4 +1,9 @@
-"""Composes a sub-topology's nodes into nested functions, one entry point per source."""
+"""Composes a sub-topology's nodes into nested functions, with one entry point per source.
+
+Each node becomes a *step*: a closure that takes a key, a value and a timestamp, and directly calls
+the steps of its children. Nodes are therefore built children first. The graph is not consulted
+while records flow. `_guard` wraps the steps only if the processing handler may skip a record.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ from barnabas.streams.topology.serdes import WindowedSerde, bind
 
 
 def wire(nodes: Sequence[Node], task: Task, outlets: Mapping[str, Outlet]) -> dict[str, Step]:
-    """The step of each node. `nodes` lists parents before children."""
+    """Build each node's step, and return them by name. `nodes` has parents before children."""
     guarded = task.survives_errors
     steps: dict[str, Step] = {}
     for node in reversed(nodes):
@@ -73,7 +78,8 @@ def _sink(node: SinkNode, task: Task) -> Step:
         if topic not in writers:
             try:
                 check_name("The topic that a sink's function returns", topic)
-            except Exception as error:  # This record's fault, so the handler may skip it.
+            except Exception as error:
+                # This record is at fault, so raise an error that the handler may skip.
                 raise ValueError(str(error)) from None
             writers[topic] = _writer(node, task, topic)
         writers[topic](key, value, timestamp)
@@ -128,6 +134,7 @@ def _writer(node: SinkNode, task: Task, topic: str) -> Step:
 
 
 def _misfit(error: Exception, part: str, key: Any, value: Any, topic: str) -> Exception | None:
+    """Return a clearer error if the serde seems not to fit the value's type, otherwise None."""
     if not isinstance(error, TypeError | AttributeError | SerializationError | struct.error):
         return None
     kind = type(key if part == "key" else value).__name__

@@ -16,7 +16,7 @@ from barnabas.streams.topology.state.versioned import Versions
 
 @dataclass(frozen=True, slots=True)
 class Aggregation:
-    """The user's functions. A reduce has no initializer: it starts from the first value."""
+    """The functions of an aggregation. Without an initializer, it starts from the first value."""
 
     initializer: Callable[[], Any] | None
     add: Callable[[Any, Any, Any], Any]
@@ -24,17 +24,17 @@ class Aggregation:
     subtract: Callable[[Any, Any, Any], Any] | None = None
     name: str = "aggregate"
     select: Callable[[Any], Any] | None = None
-    """In a built-in aggregation: takes the aggregated value from a record."""
+    """The user's `of` function in a built-in aggregation. It selects the value to aggregate."""
 
     @property
     def functions(self) -> tuple[object, ...]:
-        """Those that the user has given."""
+        """The functions that the user supplied."""
         if self.name != "aggregate":
             return (self.select,)
         return self.initializer, self.add, self.merge, self.subtract
 
     def first(self) -> Callable[[Any, Any], Any]:
-        """Makes the aggregate of one record."""
+        """Return a function that makes a new aggregate from the key and value of one record."""
         initializer, add = self.initializer, self.add
         if initializer is None:
             return lambda _key, value: value
@@ -42,7 +42,7 @@ class Aggregation:
 
 
 def aggregate_stream(table: Table, aggregation: Aggregation) -> Operator:
-    """Fold each key's values."""
+    """Return the operator that folds each key's values into `table`."""
 
     def build(wiring: Wiring) -> Step:
         assert table.spec is not None
@@ -83,7 +83,7 @@ def regroup(table: Table, selector: Callable[[Any, Any], Any]) -> Operator:
         forward, versioned = wiring.forward, table.versioned
 
         def select(key: Any, value: Any, count: bool) -> tuple[Any, Any]:
-            """The group and the value in it. Both are None for a row in no group."""
+            """Return a row's group key and its value there, or two Nones for no group."""
             if value is None:
                 return None, None
             key, value = pair(selector(key, value))
@@ -110,7 +110,11 @@ def regroup(table: Table, selector: Callable[[Any, Any], Any]) -> Operator:
 
 
 def _same_key(one: Any, other: Any) -> bool:
-    """Equal keys can have other bytes, and so be two groups: 1 and 1.0, or dicts in two orders."""
+    """Whether two keys are equal and can be expected to serialize to the same bytes.
+
+    Equal keys with different bytes are separate groups. Examples are 1 and 1.0, or dicts with their
+    fields in different orders.
+    """
     if type(one) is not type(other) or one != other:
         return False
     return (
@@ -121,7 +125,7 @@ def _same_key(one: Any, other: Any) -> bool:
 
 
 def aggregate_table(table: Table, aggregation: Aggregation) -> Operator:
-    """Subtract each old value from its group, and add each new one."""
+    """Return the operator that subtracts each old value from its group, and adds each new one."""
 
     def build(wiring: Wiring) -> Step:
         assert table.spec is not None

@@ -1,4 +1,4 @@
-"""`foreach_batch`: gives records to a user's function in lists, and before each commit."""
+"""`foreach_batch`: passes records to a user's function in lists, when full and before a commit."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ from barnabas.streams.topology.processor import Record
 
 
 class BatchSink:
-    """No offset is committed while its record is in `pending`, or in a call that has not returned.
+    """The step of `foreach_batch`, which collects records and calls the user's function with them.
 
-    A failure is no single record's fault, so it stops the application whatever the handlers say.
+    No offset is committed while its record is in `pending`, or in a call that has not returned. A
+    failed call cannot be blamed on a single record, so it stops the application whatever the error
+    handlers say.
     """
 
     def __init__(self, wiring: Wiring, action: Function, max_records: int) -> None:
@@ -37,7 +39,10 @@ class BatchSink:
         return (records[first : first + size] for first in range(0, count, size))
 
     def start(self) -> AsyncCalls | None:
-        """See `Deferred`."""
+        """Write the full batches, or all records at a commit.
+
+        If the user's function is async, return the call that does the writing.
+        """
         if len(self.pending) < self._max_records and not self._task.committing:
             return None
         batches = self._due()
@@ -58,7 +63,7 @@ class BatchSink:
         return None
 
     def finish(self, calls: AsyncCalls) -> None:
-        """See `Deferred`."""
+        """Raise `StreamsError` if the async call failed or was cancelled."""
         (outcome,) = calls.results
         _, error = outcome or (None, StreamsError("its call was cancelled"))
         if error is not None:

@@ -15,16 +15,24 @@ from barnabas.streams.topology.rows import Origin
 from barnabas.streams.topology.windows import FOREVER
 
 _CALLS_PER_WORKER: Final = 8
-"""Enough to even out slow calls, and few enough that a commit never waits long."""
+"""Limits a chunk to this many records for each call that may run concurrently.
+
+That is enough to even out slow calls, and few enough that a commit never waits long.
+"""
 
 _RESERVED: Final = ("_key", "_timestamp", "_row")
 
 _Pending: TypeAlias = tuple[Any, Any, int, Origin, int]
-"""A record's key, value, timestamp and origin, and the watermark when it came."""
+"""A collected record: key, value, timestamp, origin, and the step's watermark when it arrived."""
 
 
 class _Collector:
-    """The watermark behind it moves with the records that it forwards."""
+    """The base class of steps that collect a chunk of records and forward the results later.
+
+    While records are pending, the downstream watermark is held back. It then advances with each
+    forwarded record, to the value that it had when that record arrived. The delay therefore makes
+    no record late.
+    """
 
     def __init__(self, wiring: Wiring, batch_size: int, watermark: Watermark) -> None:
         self.pending: list[_Pending] = []
@@ -48,7 +56,7 @@ class _Collector:
 
 
 class AsyncStep(_Collector):
-    """Calls a coroutine function for many records at once, and forwards in the records' order."""
+    """Calls an async function for many records concurrently, and forwards the results in order."""
 
     def __init__(
         self,
@@ -69,13 +77,13 @@ class AsyncStep(_Collector):
         wiring.task.deferred[wiring.name] = self
 
     def start(self) -> AsyncCalls:
-        """See `Deferred`."""
+        """Return the calls for the pending records."""
         calls = [partial(self._call, key, value) for key, value, *_ in self.pending]
         keys = [key for key, *_ in self.pending] if self._order_by_key else None
         return AsyncCalls(calls, self._concurrency, keys)
 
     def finish(self, calls: AsyncCalls) -> None:
-        """See `Deferred`."""
+        """Forward each call's result, or pass its error to the handler, in the records' order."""
         records, self.pending = self.pending, []
         for (key, value, time, origin, watermark), outcome in zip(
             records, calls.results, strict=True
@@ -96,7 +104,7 @@ class AsyncStep(_Collector):
 
 
 def import_arrow() -> Any:
-    """pyarrow, or an error that says how to get it."""
+    """Import and return pyarrow, or raise an error that says how to install it."""
     try:
         import pyarrow
     except ImportError:
@@ -115,7 +123,7 @@ class ArrowStep(_Collector):
         wiring.task.deferred[wiring.name] = self
 
     def step(self, key: Any, value: Any, time: int) -> None:
-        """See `_Collector`."""
+        """Keep a record until the chunk ends. A null value is dropped, and others must be dicts."""
         if value is None:
             self._task.drop("map_batches takes no null values")
         elif isinstance(value, dict):
@@ -124,13 +132,13 @@ class ArrowStep(_Collector):
             raise TypeError(f"map_batches needs dict values, not {type(value).__name__}")
 
     def start(self) -> None:
-        """See `Deferred`."""
+        """Map the pending records, and forward the results."""
         records, self.pending = self.pending, []
         self._run(records)
         self._pass(FOREVER)
 
     def finish(self, calls: AsyncCalls) -> None:
-        """Never called: `start` waits for nothing."""
+        """Never called, because `start` returns no calls to await."""
 
     def _run(self, records: list[_Pending]) -> None:
         try:
@@ -154,7 +162,7 @@ class ArrowStep(_Collector):
             self._task.record_done()
 
     def _mapped(self, records: list[_Pending]) -> list[tuple[_Pending, int]]:
-        """The results, each with the timestamp of the record that it was made of."""
+        """Call the user's function. Return each result with the timestamp of its input record."""
         arrow = self._arrow
         keys, values, times, origins, watermarks = zip(*records, strict=True)
         fields = arrow.array(values, self._type)

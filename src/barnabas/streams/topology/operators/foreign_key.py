@@ -1,14 +1,21 @@
 """The foreign-key join of two tables, over Java's subscription and response topics.
 
-A left row subscribes to its foreign key, with a hash of its value. The right side stores the
-subscription and responds now and whenever its row changes. The left side joins a response only if
-the hash is still that of its row.
+A left row and the right row that it refers to are usually in different tasks, so the two sides
+exchange messages:
 
-The hash of an unchanged row changes with its serde, as after a new field. So a row that gets a
-response with another hash, and has not subscribed lately, subscribes again.
+1. `subscribe`: when a left row changes, it sends a subscription to the partition of its foreign
+   key. The subscription includes a hash of the left value.
+2. `receive` and `respond`: the right side stores the subscription, and responds with its row.
+3. `notify`: whenever a right row changes, the right side responds again to all its subscribers.
+4. `resolve`: the left side joins a response only if the hash still matches the left row. Otherwise
+   the response is for an older value.
 
-In a backlog the left table runs ahead of the responses. If a later step needs the join's result at
-each time, a header takes the left value along, so that a row that has changed since is joined too.
+The hash of an unchanged row can change with its serde, for example when a field is added. So a row
+subscribes again if it gets a response with a different hash and has not subscribed recently.
+
+In a backlog, the left table runs ahead of the responses, and intermediate results would be lost. If
+a later step needs the join's result at every point in time, the messages therefore carry the left
+value in a header. A row that has changed in the meantime can then still be joined.
 """
 
 from __future__ import annotations
@@ -32,19 +39,19 @@ _UNSUBSCRIBE: Final = 0
 _UNSUBSCRIBE_AND_RESPOND: Final = 1
 _SUBSCRIBE_AND_RESPOND: Final = 2
 _SUBSCRIBE: Final = 3
-"""Respond only if the right row exists."""
+"""Subscribe, but respond only if the right row exists."""
 
 _NO_HASH: Final = 0x80
 _HASH_SEED: Final = 104729
 _LEFT_HEADER: Final = "__barnabas.left"
 _LEFT_PREFIX: Final = b"\xff"
-"""Goes before a subscription's key in the store, for its left value."""
+"""Prefixed to a subscription's store key, it gives the key under which the left value is kept."""
 _MAX_SUBSCRIBED: Final = 50_000
 _OWN_COPY: Final = "join with table.to_stream().repartition().to_table()"
 
 
 _Response: TypeAlias = tuple[bytes, Any, int]
-"""The left row's hash, the right value, and the left row's partition."""
+"""A response: the left row's hash, the right value, and the left row's partition."""
 
 
 def route_response(_topic: str, _key: Any, response: _Response) -> int:
@@ -57,7 +64,7 @@ class ResponseSerde(WrappingSerde):
     """Java's format of a response. The partition is not written."""
 
     def wrap(self, inner: Codec) -> Codec:
-        """See `WrappingSerde`."""
+        """Return the codec of responses, given the codec of the right table's values."""
 
         def encode(response: _Response) -> bytes:
             digest, value, _ = response
@@ -71,14 +78,14 @@ class ResponseSerde(WrappingSerde):
 
 
 def _parse(subscription: bytes) -> tuple[int, bytes, bytes, int]:
-    """The instruction, hash, left key and left partition."""
+    """Split a subscription into its instruction, hash, left key and left partition."""
     end = 2 if subscription[0] & _NO_HASH else 18
     (partition,) = INT32.unpack(subscription[-4:])
     return subscription[1], subscription[2:end], subscription[end:-4], partition
 
 
 def _left_value(task: Task) -> bytes | None:
-    """The one that the record in process carries."""
+    """Return the left value from the current record's header, or None if it has no such header."""
     return task.headers[-1][1] if task.headers and task.headers[-1][0] == _LEFT_HEADER else None
 
 
@@ -91,16 +98,16 @@ def _forward(wiring: Wiring, key: Any, value: Any, time: int, left: bytes | None
 
 @dataclass(slots=True)
 class _Subscriber:
-    """What the left side's two operators share in one task."""
+    """The state that `subscribe` and `resolve`, the left side's two steps, share in one task."""
 
     send: Callable[[Any, Any, list[tuple[Any, int]], int], None] | None = None
     recent: dict[int, int] = field(default_factory=dict)
-    """By the hash of its key: the time of each row that has subscribed lately."""
+    """The time of each left row that has subscribed recently, by the hash of its key."""
 
 
 @dataclass(frozen=True, slots=True)
 class ForeignKeyJoin:
-    """The operators of one join."""
+    """One foreign-key join. Its public methods build the steps that the module docstring lists."""
 
     left: Table
     right: Table
@@ -125,7 +132,7 @@ class ForeignKeyJoin:
         return task.codec(self.right_key, f"{self.topic}-fk", "key")
 
     def subscribe(self, wiring: Wiring) -> Step:
-        """Turns the left table's changes into subscriptions."""
+        """Build the step that turns the left table's changes into subscriptions."""
         task, digest_of = wiring.task, self._hasher(wiring.task)
         keys, foreign_keys = self._left_keys(task), self._right_keys(task)
 
@@ -170,7 +177,7 @@ class ForeignKeyJoin:
         return step
 
     def receive(self, store: str, wiring: Wiring) -> Step:
-        """Keeps the subscriptions, by foreign key and then left key."""
+        """Build the step that stores subscriptions, ordered by foreign key and then by left key."""
         cache: Cache = wiring.task.stores[store].cache
         foreign_keys = self._right_keys(wiring.task)
 
@@ -187,7 +194,7 @@ class ForeignKeyJoin:
         return step
 
     def respond(self, wiring: Wiring) -> Step:
-        """Responds to a subscription with the right row."""
+        """Build the step that responds to a subscription with the right row."""
         get, keys = self.right.getter(wiring, True), self._left_keys(wiring.task)
         timing = wiring.task.timing
         reports = timing.needs_history(wiring.node) and timing.right_table_runs_ahead(wiring.node)
@@ -207,7 +214,7 @@ class ForeignKeyJoin:
         return step
 
     def notify(self, store: str, wiring: Wiring) -> Step:
-        """Sends a change of the right table to all its subscribers."""
+        """Build the step that sends each change of a right row to all its subscribers."""
         task = wiring.task
         cache: Cache = task.stores[store].cache
         carries = task.timing.needs_history(wiring.node)
@@ -227,7 +234,7 @@ class ForeignKeyJoin:
         return step
 
     def resolve(self, wiring: Wiring) -> Step:
-        """Joins a response with the left row, unless that has changed since."""
+        """Build the step that joins each response with its left row, or drops it as outdated."""
         get, digest_of = self.left.getter(wiring, True), self._hasher(wiring.task)
         subscriber: _Subscriber = wiring.task.shared.setdefault(self.topic, _Subscriber())
         keys = self._left_keys(wiring.task)
@@ -242,7 +249,9 @@ class ForeignKeyJoin:
             left, changed = get(key, None) or NO_ENTRY
             if digest != digest_of(left):
                 changed = max(changed, subscriber.recent.get(hash(keys.encode(key)), -1))
-                # Unless the current row's response is sure to follow, this must not replace it.
+                # The response is for an older left value. Join it only if the response for the
+                # current value is sure to follow. Otherwise the old result would replace the
+                # current one.
                 if carried is None or not is_sorted or changed <= mark.time:
                     if carried is not None and changed < 0:
                         message = "A foreign-key join skips an old version of a deleted row"
@@ -256,7 +265,8 @@ class ForeignKeyJoin:
                 wiring.forward(key, self.joiner(left, right), time)
 
         def outdated(key: Any, left: Any, time: int) -> None:
-            task.metrics.dropped += 1  # Normal when a row changes fast: no warning.
+            # This is normal when a row changes quickly, so there is no warning.
+            task.metrics.dropped += 1
             if left is None or hash(keys.encode(key)) in subscriber.recent:
                 return
             if (target := self.foreign_key(key, left)) is not None and subscriber.send:

@@ -17,16 +17,16 @@ _TWO_INT32: Final = Struct(">ii")
 
 
 class ChangeSerde(WrappingSerde):
-    """The (new, old) values of a regrouped table row, either of which may be None."""
+    """Serializes the (new, old) values of a regrouped table row. Either value may be None."""
 
     def wrap(self, inner: Codec) -> Codec:
-        """The codec, given that of the values."""
+        """Return the codec of such pairs, given the codec of the values."""
 
         def encode(values: tuple[Any, Any]) -> bytes:
             new, old = map(inner.dump, values)
             if new is None or old is None:
                 return (old or b"") + b"\x00" if new is None else new + b"\x01"
-            length, rest = bytearray(), len(new) << 1  # A zigzag varint.
+            length, rest = bytearray(), len(new) << 1  # the length is a zigzag varint
             while rest > 0x7F:
                 length.append(rest & 0x7F | 0x80)
                 rest >>= 7
@@ -47,12 +47,12 @@ class ChangeSerde(WrappingSerde):
 
 
 def sized(data: bytes | None) -> bytes:
-    """An int32 length, -1 for None, and the bytes."""
+    """Prefix the bytes with their length as an int32. None is written as the length -1."""
     return _NULL if data is None else INT32.pack(len(data)) + data
 
 
 def read_sized(data: bytes, position: int) -> tuple[bytes | None, int]:
-    """The reverse, and the position after it."""
+    """Read what `sized` wrote at `position`. Return the bytes and the position after them."""
     (length,) = INT32.unpack_from(data, position)
     position += 4
     return (
@@ -65,14 +65,14 @@ class Buffered:
     """A record that `suppress`, or a join with a grace period, holds back."""
 
     time: int
-    """What the buffer is ordered by."""
+    """The time by which the buffer orders its records."""
     timestamp: int
     offset: int
     topic: bytes
     partition: int
     headers: Headers
     prior: bytes | None
-    """The value that downstream last saw."""
+    """The key's value as the downstream steps last saw it."""
     old: bytes | None
     new: bytes | None
 
@@ -80,19 +80,19 @@ class Buffered:
     def of(
         cls, task: Task, time: int, timestamp: int, old: bytes | None, new: bytes | None
     ) -> Buffered:
-        """The record in process."""
+        """Make a buffered record with the current record's topic, offset and headers."""
         topic, offset = (task.topic or "").encode(), offset_of(task.row)
         return cls(time, timestamp, offset, topic, task.partition, task.headers, old, old, new)
 
     @property
     def size(self) -> int:
-        """Its bytes as Java counts them against `max_bytes`, without the key."""
+        """The record's size without its key, as Java counts it against `max_bytes`."""
         values = self.prior, self.new, None if self.old == self.prior else self.old
         headers = sum(len(name) + len(value or b"") for name, value in self.headers)
         return 28 + len(self.topic) + headers + sum(len(value or b"") for value in values)
 
     def encode(self) -> bytes:
-        """The value of its changelog record."""
+        """Serialize the record as the value for the buffer's store and changelog."""
         repeated = self.old is not None and self.old == self.prior
         return b"".join(
             [
@@ -109,7 +109,7 @@ class Buffered:
 
     @classmethod
     def decode(cls, data: bytes) -> Buffered:
-        """The reverse."""
+        """Parse the result of `encode`."""
         timestamp, offset = TWO_INT64.unpack_from(data)
         topic, position = read_sized(data, 16)
         partition, count = _TWO_INT32.unpack_from(data, position)

@@ -23,17 +23,20 @@ from barnabas.streams.topology.windows import FOREVER, JoinWindows
 Joiner: TypeAlias = Callable[[Any, Any], Any]
 
 _SIDE: Final = (b"\x01", b"\x00")
-"""Java's marks for left and right."""
+"""The bytes with which Java marks the left and the right side in a store."""
 
 
 def _first_time(buffer: Cache, position: int) -> int:
-    """The time in the first key of a flushed buffer that is ordered by time."""
+    """Return the earliest time in a flushed buffer, or `FOREVER` if the buffer is empty.
+
+    The buffer's keys are ordered by a time, which begins at byte `position` of each key.
+    """
     page = buffer.layout.backend.scan(b"", None, 1, False)
     return next((INT64.unpack_from(key, position)[0] for key, _ in page), FOREVER)
 
 
 def remember(store_name: str) -> Operator:
-    """Put a record into its side's window store, after the other side has been probed."""
+    """Return the operator that forwards a record to the join, then puts it in its side's store."""
 
     def build(wiring: Wiring) -> Step:
         forward, store = wiring.forward, wiring.task.stores[store_name]
@@ -50,17 +53,17 @@ def remember(store_name: str) -> Operator:
 
 @dataclass(frozen=True, slots=True)
 class StreamJoin:
-    """A windowed join of two streams. Each pair is (left, right)."""
+    """A windowed join of two streams. The fields that are pairs hold (left, right)."""
 
     joiner: Joiner
     windows: JoinWindows
     stores: tuple[str, str]
     outer: tuple[bool, bool]
-    """Whether that side's records give a result even without a match."""
+    """For each side, whether its records give a result even without a match."""
     shared_store: str | None
 
     def side(self, index: int, wiring: Wiring) -> Step:
-        """The operator for the records of one side."""
+        """Build the step for the records of the left (0) or the right (1) side."""
         task, forward, outer = wiring.task, wiring.forward, self.outer[index]
         other = task.stores[self.stores[1 - index]]
         joiner = self.joiner if index == 0 else lambda this, that: self.joiner(that, this)
@@ -68,9 +71,12 @@ class StreamJoin:
         back, ahead = reach if index == 0 else reach[::-1]
         mark = wiring.watermark(*self.stores, *filter(None, [self.shared_store]))
         grace, other_is_outer = self.windows.grace_ms, self.outer[1 - index]
-        other.layout.retention = back + ahead + grace + 1  # Both bounds of a window belong to it.
+        # Add 1 because a join window includes both of its bounds.
+        other.layout.retention = back + ahead + grace + 1
         bound = task.stored_name(other.name) + EMITTED
-        gone = task.saved.get(bound)  # It stays gone if a deployment widens the window.
+        # Records up to this time had expired at the last commit. They are still missing if a new
+        # deployment widens the window.
+        gone = task.saved.get(bound)
         task.counters[bound] = lambda: max(gone, other.layout.oldest - 1)
         unmatched: _Unmatched | None = None
         if self.shared_store is not None:
@@ -79,7 +85,7 @@ class StreamJoin:
             unmatched = task.shared[self.shared_store]
 
         def is_late(key: bytes, time: int) -> bool:
-            """Whether a partner may have expired, or been emitted as unmatched."""
+            """Whether a matching record may already have expired, or been emitted as unmatched."""
             first, closed = max(time - back, 0), other.layout.oldest - 1
             if other_is_outer:
                 closed = max(closed, mark.time - back - grace - 1)
@@ -112,7 +118,11 @@ class StreamJoin:
 
 
 class _Unmatched:
-    """The records of a left or outer join that wait for a match, by time, side and key."""
+    """Buffers the records of a left or outer join that have no match yet.
+
+    They are stored by time, side and key. Once the watermark shows that no match can arrive, a
+    record is joined with None.
+    """
 
     def __init__(self, join: StreamJoin, store: str, wiring: Wiring, mark: Watermark) -> None:
         task = wiring.task
@@ -124,7 +134,7 @@ class _Unmatched:
         windows = join.windows
         self._waits = windows.after_ms + windows.grace_ms, windows.before_ms + windows.grace_ms
         self._earliest = [0 if outer else FOREVER for outer in join.outer]
-        """No record of that side with an earlier time waits."""
+        """For each side, a lower bound for the times of its buffered records."""
         self._watermark = mark
         self._latest = max(task.stores[name].layout.time for name in join.stores)
         wait = max(each for each, outer in zip(self._waits, join.outer, strict=True) if outer)
@@ -191,7 +201,7 @@ class GraceBuffer:
     value: Any
 
     def around(self, join: Step, wiring: Wiring) -> Step:
-        """A step that calls `join` in order of time, each record after the grace period."""
+        """Wrap the step `join` so that it gets records in order of time, after the grace period."""
         task = wiring.task
         cache: Cache = task.stores[self.store].cache
         keys = task.codec(self.key, f"{self.store}-changelog", "key")
@@ -243,14 +253,14 @@ def _table_sources(wiring: Wiring) -> set[SourceNode]:
 
 
 def _table_runs_ahead(wiring: Wiring) -> bool:
-    """Whether the table can have later rows than a record that came in order of time."""
+    """Whether the table may already have rows that are newer than an in-order stream record."""
     waits, streams = wiring.task.timing.waits, sources_of(wiring.node)
     unaligned = any(streams - waits[rows] - {rows} for rows in _table_sources(wiring))
     return unaligned or is_held_back(wiring.node)
 
 
 def join_table(table: Table, joiner: Joiner, left: bool, buffer: GraceBuffer | None) -> Operator:
-    """Look each record up in a table."""
+    """Return the operator that looks each record up in a table."""
 
     def build(wiring: Wiring) -> Step:
         get, forward, task = table.getter(wiring, False), wiring.forward, wiring.task
@@ -276,7 +286,7 @@ def join_table(table: Table, joiner: Joiner, left: bool, buffer: GraceBuffer | N
 
 
 def join_global(store: str, on: Callable[[Any, Any], Any], joiner: Joiner, left: bool) -> Operator:
-    """Look each record up in a global table, by the key that `on` gives."""
+    """Return the operator that looks each record up in a global table, by the key from `on`."""
 
     def build(wiring: Wiring) -> Step:
         get, forward, task = wiring.connected_store(store).get, wiring.forward, wiring.task

@@ -1,4 +1,4 @@
-"""The built-in aggregations. As in SQL they leave None out, and have no result without a value."""
+"""The built-in aggregations. As in SQL, they ignore None, and give no result without a value."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from barnabas.streams.topology.operators.aggregates import Aggregation
 def _measure(
     name: str, of: Function | None, single: Callable[[Any], Any], combine: Callable[[Any, Any], Any]
 ) -> Aggregation:
-    """`single` makes the aggregate of one value, and `combine` that of two aggregates."""
+    """Build an aggregation from two functions.
+
+    `single` turns one value into an aggregate, and `combine` merges two aggregates.
+    """
     select = None if of is None else plain("The selector of an aggregation", of, "value")
 
     def merge(_key: Any, one: Any, other: Any) -> Any:
@@ -29,29 +32,29 @@ def _measure(
 
 
 def number(value: Any) -> Any:
-    """The value, or `TypeError` if it cannot be summed."""
+    """Return the value as a number, or raise `TypeError` if it cannot be summed."""
     if type(value) not in (int, float) and not isinstance(value, Number):
         raise TypeError(f"sum and mean need numbers, not a {type(value).__name__}")
     return value + 0
 
 
 def total(of: Function | None) -> Aggregation:
-    """The sum."""
+    """Return the aggregation that sums the values."""
     return _measure("sum", of, number, add)
 
 
 def total_and_count(of: Function | None) -> Aggregation:
-    """[sum, count], for a mean."""
+    """Return the aggregation that keeps [sum, count], from which a mean is computed."""
     return _measure(
         "mean", of, lambda value: [number(value), 1], lambda a, b: [a[0] + b[0], a[1] + b[1]]
     )
 
 
 def extreme(choose: Callable[[Any, Any], Any], of: Function | None) -> Aggregation:
-    """The value that `min` or `max` chooses."""
+    """Return the aggregation that keeps one value. `choose` is `min` or `max`."""
     return _measure(choose.__name__, of, lambda value: value, choose)
 
 
 def collected(of: Function | None) -> Aggregation:
-    """A list, in the order of arrival."""
+    """Return the aggregation that lists the values in order of arrival."""
     return _measure("collect", of, lambda value: [value], add)

@@ -1,6 +1,7 @@
 """Steps that compare each record with recent ones: dropping duplicates, and rolling aggregates.
 
-Both emit at once, and keep their state in a key-value store whose entries expire by the watermark.
+Both emit their result immediately. They keep their state in a key-value store, whose entries expire
+by the watermark unless the window is a number of records.
 """
 
 from __future__ import annotations
@@ -23,14 +24,18 @@ _read_rows: Final = msgspec.msgpack.Decoder(list[tuple[int, bytes | None]]).deco
 
 
 def id_bytes(found: object) -> bytes | None:
-    """Equal for equal ids in every process, also for dicts with their fields in another order."""
+    """Serialize an id. Equal ids give equal bytes in every process, even reordered dicts."""
     return None if found is None else msgspec.json.encode(found, order="deterministic")
 
 
 def drop_duplicates(
     store: str, by: Callable[[Any, Any], bytes | None] | None, within_ms: int
 ) -> Operator:
-    """An entry's timestamp is that of the last record with its id that was passed on."""
+    """Return the operator of `drop_duplicates`.
+
+    The store has an empty entry for each id. The entry's timestamp is that of the last record with
+    this id that was passed on.
+    """
 
     def build(wiring: Wiring) -> Step:
         task, forward = wiring.task, wiring.forward
@@ -56,20 +61,24 @@ def drop_duplicates(
 
 @dataclass(frozen=True, slots=True)
 class Rolling:
-    """A key's entry lists its recent values with their timestamps, as MessagePack."""
+    """A rolling aggregation, by time or by count.
+
+    The store has one entry for each key. It lists the key's recent values with their timestamps, as
+    MessagePack.
+    """
 
     store: str
     size: int
     kept_ms: int | None
-    """How long a value is kept. With None, `size` is a number of records and not milliseconds."""
+    """How long a value is kept. If None, `size` is a number of records instead of milliseconds."""
     select: Callable[[Any], Any]
-    """Takes from a record's value what is stored."""
+    """Maps a record's value to the value to store."""
     serde: Any
     result: Callable[[Any, list[Any]], Any]
-    """Makes the result of a key and the stored values in its window, oldest first."""
+    """Computes the result from a key and the stored values in its window, oldest first."""
 
     def build(self, wiring: Wiring) -> Step:
-        """The operator."""
+        """Build the step for one task."""
         task, forward, size = wiring.task, wiring.forward, self.size
         cache, encode = task.stores[self.store].cache, task.stores[self.store].keys.encode
         values = task.codec(self.serde, f"{self.store}-changelog", "value")

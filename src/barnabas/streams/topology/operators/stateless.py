@@ -1,4 +1,4 @@
-"""Steps that keep no state. Each may also be an `async def`."""
+"""Steps that keep no state. The function of a filter, map or `peek` may be an `async def`."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def _ready(result: Any) -> Any:
 
 
 def pair(result: Any) -> tuple[Any, Any]:
-    """The key and value that a user's function returned."""
+    """Check that a user's function returned a (key, value) pair, and return it as a tuple."""
     if not isinstance(result, tuple | list) or len(result) != 2:
         kind = type(_ready(result)).__name__
         raise TypeError(f"The function must return (key, value), not a {kind}")
@@ -117,7 +117,8 @@ def _flat_map_values(function: Function, forward: Step) -> Step:
 def _peek(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
         result = function(key, value)
-        # Also the wrapped coroutines of libraries such as aiohttp; a future has begun its work.
+        # `isinstance` also catches the coroutine wrappers of libraries such as aiohttp. A future is
+        # allowed, because its work has already started.
         if result is not None and isinstance(result, Coroutine | AsyncGenerator):
             _refuse(result)
         forward(key, value, time)
@@ -140,7 +141,10 @@ _STEPS: Final[dict[Kind, Callable[[Function, Step], Step]]] = {
 def stateless(
     kind: Kind, function: Function, concurrency: int | None, with_key: bool, order_by_key: bool
 ) -> Operator:
-    """The operator of a user's function, which takes key and value, or only the value."""
+    """Return the operator that applies a user's function.
+
+    The function takes the key and the value if `with_key` is true, and otherwise only the value.
+    """
     check_arity(f"The function of {kind}", function, "key, value" if with_key else "value")
     call = function if with_key else lambda _key, value: function(value)
     if concurrency is None and not is_async(function):
@@ -163,7 +167,7 @@ def _map_value(function: Function, forward: Step) -> Step:
 
 
 def with_headers(kind: Kind, function: Function) -> Operator:
-    """The operator of a function of key, value and headers."""
+    """Return the operator for a user's function that takes the key, the value and the headers."""
 
     def build(wiring: Wiring) -> Step:
         task = wiring.task
@@ -205,7 +209,10 @@ def pass_through(wiring: Wiring) -> Step:
 
 
 def null_key_filter(sink: SinkNode) -> Operator:
-    """Leave out records without a key, unless a join behind the repartition topic wants them."""
+    """Return the operator that drops records without a key before a repartition topic.
+
+    It drops nothing if a step after the topic, such as a left join, needs those records.
+    """
 
     def build(wiring: Wiring) -> Step:
         forward = wiring.forward
@@ -224,7 +231,7 @@ def null_key_filter(sink: SinkNode) -> Operator:
 
 
 def branch(branches: Sequence[tuple[Function, str]]) -> Operator:
-    """Pass each record to the first child whose predicate holds."""
+    """Return the operator that passes each record to the first child whose predicate is true."""
 
     def build(wiring: Wiring) -> Step:
         children = [(predicate, wiring.children[name]) for predicate, name in branches]

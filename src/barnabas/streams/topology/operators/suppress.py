@@ -1,4 +1,4 @@
-"""`suppress`: holds a table's updates back, and emits only the last of each key."""
+"""`suppress`: holds a table's updates back, and emits only the last update of each key."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from barnabas.streams.topology.windows import (
 
 
 class SuppressedTable(Table):
-    """Another table as it was when each row was last emitted."""
+    """The table that `suppress` returns. A lookup sees each row as it was last emitted."""
 
     def __init__(
         self, parent: Table, rule: Suppressed, delay: int, store: str, serdes: tuple[Any, Any]
     ) -> None:
-        """A row is emitted `delay` after its window's end, or after its first held update."""
+        """A row is emitted `delay` ms after its window's end, or after its first held update."""
         super().__init__(None)
         self.rule = rule
         self.delay = delay
@@ -62,19 +62,23 @@ class SuppressedTable(Table):
         return getter
 
     def build(self, wiring: Wiring) -> Step:
-        """The operator."""
+        """Build the step for one task."""
         return self._buffer(wiring.task).step(wiring)
 
 
 def _windows_of(node: Node) -> list[Windows]:
-    """Those of the aggregations that a windowed table is made of."""
+    """Return the window definitions of the aggregations that a windowed table is derived from."""
     if isinstance(node, ProcessorNode) and isinstance(node.meaning.windows, Windows):
         return [node.meaning.windows]
     return [windows for parent in node.parents for windows in _windows_of(parent)]
 
 
 class _Buffer:
-    """The held records are in the store; only their keys are in a heap, by buffer time."""
+    """The updates that one task's `suppress` is holding back.
+
+    The updates themselves are in the store. Only their keys are in memory, in a heap that is
+    ordered by the time from which the delay counts.
+    """
 
     def __init__(self, table: SuppressedTable, task: Task) -> None:
         self._table = table
@@ -105,7 +109,11 @@ class _Buffer:
                 mark.due = self._first_time() + delay
 
         def emit_after_record() -> None:
-            """The update that ends a time limit still replaces the one that is held."""
+            """Emit the updates whose time limit has passed.
+
+            This runs after the record, so that the update that ends a time limit first replaces the
+            held one.
+            """
             if self._first_time() + delay <= mark.time:
                 emit_due()
                 task.pass_on_updates()

@@ -1,4 +1,9 @@
-"""Tables: how each kind is updated, and how other operators look up its rows."""
+"""Tables: how each kind is updated, and how other operators look up its rows.
+
+A table's node forwards each update as a `Change`. A table need not have a store. Without one, a
+lookup computes the row from the tables upstream. A `Change` includes the old value only if a later
+step has called `enable_old_values`, because finding that value needs a store and a read.
+"""
 
 from __future__ import annotations
 
@@ -17,24 +22,27 @@ from barnabas.streams.topology.state.stores import SessionStore
 from barnabas.streams.topology.state.versioned import Versions
 
 Getter: TypeAlias = Callable[[Any, int | None], Entry | None]
-"""A row by key, as of a timestamp if one is given and the table is versioned."""
+"""Looks up a row by key. Given a timestamp, a versioned table returns the row as of that time."""
 
 
 def rows_of(task: Task, spec: StoreSpec) -> Cache | Versions:
-    """The rows of a table's store, by serialized key."""
+    """Return the object that holds the rows of a table's store, by serialized key."""
     store = task.stores[spec.name]
     rows: Cache | Versions = store.versions if spec.kind == "versioned" else store.cache
     return rows
 
 
 def live_at(entry: Entry | None, ttl_ms: int, time: int) -> Entry | None:
-    """The entry, unless it has expired for a record that is ahead of the watermark."""
+    """Return the entry, or None if its time to live has ended by `time`.
+
+    The store expires entries by the watermark, but a record's time can be ahead of the watermark.
+    """
     _, updated = entry or NO_ENTRY
     return entry if updated + ttl_ms > time else None
 
 
 def report_overtaken(task: Task, time: int) -> None:
-    """A record has reached a row after a newer one, where that changes the result."""
+    """Report a late record that updates a row after a newer record has done so."""
     remedy = "use a table with history_retention=, which keeps the newest row"
     task.late("A late record is applied after a newer one", time, task.stream_time, remedy)
 
@@ -70,7 +78,10 @@ def _version_getter(task: Task, rows: Versions, encode: Callable[[Any], bytes]) 
 
 
 class Table:
-    """A table that its own store holds. Subclasses may compute rows from other tables instead."""
+    """A table whose rows are in the store `spec`.
+
+    In subclasses `spec` may be None, and the rows are then computed from other tables.
+    """
 
     def __init__(self, spec: StoreSpec | None) -> None:
         self.spec = spec
@@ -82,17 +93,24 @@ class Table:
         return self.spec is not None and self.spec.kind == "versioned"
 
     def enable_old_values(self, force: bool) -> bool:
-        """Have updates carry the old value. Without `force`, only if no new store is needed."""
+        """Make the table's updates include the old value, and return whether they now do.
+
+        Without `force`, this happens only if it needs no new store.
+        """
         if self.spec is not None or self._enable_upstream(force):
             self.send_old = True
         return self.send_old
 
     def lookup_stores(self) -> list[str]:
-        """The stores that `getter` reads. Calling this materializes what is needed."""
+        """Return the names of the stores that `getter` reads, adding a store if one is needed."""
         return self._upstream_stores() if self.spec is None else [self.spec.name]
 
     def getter(self, wiring: Wiring, flushed: bool) -> Getter:
-        """`flushed`: ignore what caches have not forwarded, to agree with the updates seen."""
+        """Return a function that looks up the table's rows.
+
+        With `flushed`, the function ignores updates that are still in a cache. Its results then
+        agree with the updates that downstream steps have received.
+        """
         spec = self.spec
         if spec is None:
             return self._computed(wiring, flushed)
@@ -109,7 +127,10 @@ class Table:
         return lambda key, _: get(encode(key))
 
     def listen(self, wiring: Wiring) -> Any:
-        """Forward the store's updates from this node. Returns its `Cache` or `Versions`."""
+        """Make the store forward its updates to this node's children.
+
+        Returns the store's `Cache` or `Versions`.
+        """
         assert self.spec is not None
         rows = rows_of(wiring.task, self.spec)
         if wiring.forward is not discard:
@@ -117,7 +138,7 @@ class Table:
         return rows
 
     def output(self, wiring: Wiring) -> Step:
-        """Takes this table's changes: to its store, or straight to the children."""
+        """Return a step that puts each change in the table's store, or else forwards it."""
         if self.spec is None:
             return wiring.forward
         rows, task = self.listen(wiring), wiring.task
@@ -160,7 +181,7 @@ class SourceTable(Table):
         return [self.spec.name]
 
     def build(self, wiring: Wiring) -> Step:
-        """The operator."""
+        """Build the step that turns each record into a `Change`."""
         output, task = self.output(wiring), wiring.task
         in_order = wiring.is_sorted and wiring.node.order == "results" and not self.versioned
         get = self.getter(wiring, False) if in_order and self.spec else None
@@ -179,7 +200,7 @@ class SourceTable(Table):
 
 
 class MappedTable(Table):
-    """A function of each row of another table. A result of None leaves the row out."""
+    """A table that applies a function to each row of another. A result of None omits the row."""
 
     def __init__(
         self, parent: Table, function: Callable[[Any, Any], Any], spec: StoreSpec | None
@@ -190,7 +211,7 @@ class MappedTable(Table):
 
     @property
     def versioned(self) -> bool:
-        """See `Table`."""
+        """Whether the table's store is versioned or, if it has no store, whether its parent is."""
         return self._parent.versioned if self.spec is None else super().versioned
 
     def _enable_upstream(self, force: bool) -> bool:
@@ -214,7 +235,7 @@ class MappedTable(Table):
         return getter
 
     def build(self, wiring: Wiring) -> Step:
-        """The operator."""
+        """Build the step that applies the function to each change."""
         output, compute = self.output(wiring), self._bind(wiring)
         needs_old = self.send_old and self.spec is None
 
@@ -235,7 +256,11 @@ class FilteredTable(MappedTable):
         self.send_old = parent.enable_old_values(False)
 
     def build(self, wiring: Wiring) -> Step:
-        """The operator. With old values it leaves out tombstones of rows that were not there."""
+        """Build the step that filters each change.
+
+        If old values are available, it sends no tombstone for a row that was not in the filtered
+        table.
+        """
         if not self.send_old or self._parent.versioned:
             return super().build(wiring)
         output, compute = self.output(wiring), self._bind(wiring)
@@ -253,7 +278,7 @@ class FilteredTable(MappedTable):
 
 
 class TransformedTable(MappedTable):
-    """The rows of another table through a `ValueTransformer`."""
+    """A table that applies a `ValueTransformer` to each row of another table."""
 
     def __init__(
         self, parent: Table, supplier: Callable[[], Any], stores: list[str], spec: StoreSpec | None
@@ -285,14 +310,14 @@ class JoinedTable(Table):
         required: tuple[bool, bool],
         spec: StoreSpec | None,
     ) -> None:
-        """`required`: whether a result needs the left row, and the right row."""
+        """`required` says, for the left and the right table, whether a result needs its row."""
         super().__init__(spec)
         self._sides = sides
         self._joiner = joiner
         self._required = self._needs_left, self._needs_right = required
 
     def enable_old_values(self, force: bool) -> bool:  # noqa: ARG002
-        """See `Table`. As in Java, both inputs then send old values too."""
+        """Make updates include the old value. As in Java, both inputs then send old values too."""
         self.send_old = all([side.enable_old_values(True) for side in self._sides])  # noqa: C419
         return True
 
@@ -315,7 +340,7 @@ class JoinedTable(Table):
         return getter
 
     def side(self, index: int, wiring: Wiring) -> Step:
-        """The operator for changes of the left (0) or the right (1) table."""
+        """Build the step for changes of the left (0) or the right (1) table."""
         get, forward = self._sides[1 - index].getter(wiring, True), wiring.forward
         needs_other, versioned = self._required[1 - index], self._sides[index].versioned
         joined = self._joined if index == 0 else lambda this, other: self._joined(other, this)

@@ -1,4 +1,33 @@
-"""Aggregations in tumbling, hopping, daily, unlimited, sliding and session windows."""
+"""Aggregations in tumbling, hopping, daily, unlimited, sliding and session windows.
+
+The store has one entry for each key and window. The entry's *time* is the window's start, or the
+session's end. The operator's watermark (`engine/watermark.py`) moves a window through three states:
+
+| open     Records update the entry.
+| closed   The entry is final, but can still be queried and joined.
+| expired  The store's retention has passed, and reads do not find the entry.
+
+A window closes when the watermark reaches this value:
+
+| tumbling, hopping, daily  end + grace
+| sliding                   end + grace + 1, because the window includes its end
+| session                   end + gap + grace + 1, because a record at end + gap extends it
+| unlimited                 never
+
+A record is *late* for each of its windows that has closed, and is left out of those. It is reported
+once. If no window accepted it, it also goes to the `late_records()` stream.
+
+A closed window never reopens. Each commit saves the *closed bound*, the time up to which all
+entries are closed. So those entries stay closed even if a new deployment has a longer grace period.
+
+What happens at the close depends on how results are emitted:
+
+- By default, updates are forwarded as the store's cache flushes them, and closing emits nothing.
+- With `emit="on_window_close"`, no updates are forwarded. The store keeps an index by time, from
+  which the final results are emitted as their windows close.
+- If a `suppress` downstream waits for final results, closing flushes the cache, so that `suppress`
+  has each window's last update in time.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +60,7 @@ from barnabas.streams.topology.windows import (
 
 
 def aggregate_windows(table: Table, aggregation: Aggregation, windows: Windows) -> Operator:
-    """Fold each key's values per window."""
+    """Return the operator that folds each key's values per window."""
 
     def build(wiring: Wiring) -> Step:
         state = _WindowState(wiring, table, aggregation, windows)
@@ -47,11 +76,10 @@ def aggregate_windows(table: Table, aggregation: Aggregation, windows: Windows) 
 
 
 class _WindowState:
-    """The store of a windowed aggregation, and the emission of closed windows.
+    """The store of a windowed aggregation in one task, and the logic that closes its windows.
 
-    An entry's time is its window's start, or its session's end. It is closed once the watermark
-    has reached that time plus `lag`, and stays closed if a later deployment has a longer lag.
-    Local days differ in length, so each has its own lag.
+    An entry is closed once the watermark has reached the entry's time plus `lag`. Local days differ
+    in length, so for them the closing time is computed from each day's end.
     """
 
     def __init__(
@@ -62,19 +90,20 @@ class _WindowState:
         self.store: SegmentedStore[Any, Any] = self.task.stores[name]
         self.aggregation = aggregation
         self.first = aggregation.first()
-        self.watermark = mark = wiring.watermark(name)  # The inputs of a cogroup share it.
+        # All inputs of a cogroup share this watermark.
+        self.watermark = mark = wiring.watermark(name)
         size = 0 if isinstance(windows, SessionWindows) else windows.size_ms
         self.lag = size + closing_delay(windows)
         self._days = windows if isinstance(windows, LocalDayWindows) else None
         self._wiring = wiring
         bound = self.task.stored_name(name) + EMITTED
         self.closed_before = self.task.saved.get(bound, self._implied_bound(size))
-        """The closed bound of the last commit."""
+        """The closed bound at the commit from which the task resumed."""
         self._emitted = self.closed_before
         self.task.counters[bound] = lambda: self.closed
         behind = processors(descendants(wiring.node))
         self.fires = table.spec.indexed or any(node.emits_final_results for node in behind)
-        """Whether it has to act when a window closes."""
+        """Whether the operator must emit or flush when a window closes."""
         if table.spec.indexed:
             mark.due, mark.fire = 0, self._emit_closed
             mark.hold = Hold(partial(earliest_open, windows), self._has_open, self._earliest)
@@ -89,21 +118,26 @@ class _WindowState:
 
     @property
     def closed(self) -> int:
-        """The entries up to this time take no more records."""
+        """The closed bound: entries with a time up to this accept no more records."""
         if self._days is not None:
             return max(self.closed_before, earliest_open(self._days, self.watermark.time) - 1)
         return max(self.closed_before, self.watermark.time - self.lag)
 
     def _closing(self, time: int) -> int:
-        """The watermark that closes an entry."""
+        """Return the watermark at which the entry with this time closes."""
         if self._days is None:
             return time + self.lag
         _, end = self._days.bounds(time)
         return end + self._days.grace_ms
 
     def _implied_bound(self, size: int) -> int:
-        """For a commit without a closed bound. A segment is half of the retention that the store
-        was made with, so it shows a longer grace period; the windows that are gone stay closed."""
+        """Estimate the closed bound, for a commit that did not save one.
+
+        Normally it follows from the watermark, but this deployment may have a longer grace period
+        than the last. The store's segment width reveals that, because it is half the retention that
+        the store was created with. In that case, the windows that have already been deleted count
+        as closed.
+        """
         layout, time = self.store.layout, self.watermark.time
         bound = max(time - self.lag, -1)
         if self.lag > 2 * layout.width + 1:
@@ -119,7 +153,7 @@ class _WindowState:
         return next((time for _, time in self.store.indexed(self._emitted + 1, 1)), FOREVER)
 
     def _flush(self) -> None:
-        """`suppress` must have a window's last update before its own watermark closes it."""
+        """Flush the caches, so that `suppress` gets a window's last update before it emits."""
         self.watermark.due = FOREVER
         for cache in self._caches:
             cache.flush()
@@ -147,7 +181,11 @@ class _WindowState:
         self.store.write(raw_key, suffix, value, time, key)
 
     def late(self, key: Any, value: Any, time: int, missed: int, *, taken: bool) -> None:
-        """Report a record that has missed some windows. Unless one took it, pass it aside."""
+        """Report a record that was late for `missed` windows.
+
+        `taken` says whether another window accepted the record. If none did, the record goes to the
+        `late_records()` stream.
+        """
         self.task.metrics.dropped += missed
         message = "Dropped a record: its window has closed"
         if taken:
@@ -198,7 +236,11 @@ def _time_step(state: _WindowState, windows: TimeWindows | UnlimitedWindows) -> 
 
 
 def _in_same_window(state: _WindowState, size: int, general: Step) -> Step:
-    """Most records update an entry of the tumbling window that the last one was in."""
+    """Wrap the step `general` with a fast path for tumbling windows.
+
+    Most records fall into the same window as the previous record, and update an entry that is
+    already in the cache. The fast path remembers that window's bounds, and handles only this case.
+    """
     store, mark, add, fires = state.store, state.watermark, state.aggregation.add, state.fires
     encode = store.keys.encode
     fold = store.cache.folder(add, survives_errors=state.task.survives_errors)
@@ -242,7 +284,11 @@ def _day_step(state: _WindowState, windows: LocalDayWindows) -> Step:
 
 
 class _LongestSession:
-    """Bounds the search for a record's sessions, when a faster upstream task is far ahead of it."""
+    """Tracks the length of the longest session, to limit the search for a record's sessions.
+
+    Sessions are stored by their end. When a faster upstream task is far ahead of the record, an
+    unlimited search would cover all the segments in between.
+    """
 
     def __init__(self, store: SegmentedStore[Any, Any]) -> None:
         self._store = store
@@ -253,7 +299,7 @@ class _LongestSession:
             self._length = length
 
     def last_end(self, start: int) -> int:
-        """No session that starts by then ends later."""
+        """Return an upper bound for the end of any session that starts at or before `start`."""
         layout = self._store.layout
         if layout.time - start < 4 * layout.width:
             return FOREVER
@@ -272,7 +318,7 @@ def _session_step(state: _WindowState, windows: SessionWindows) -> Step:
         state.aggregation.merge,
     )
     assert merge is not None
-    # The inputs of a cogroup share it.
+    # All inputs of a cogroup share this object.
     longest: _LongestSession = task.shared.setdefault(
         f"{store.name}:longest", _LongestSession(store)
     )
@@ -315,10 +361,14 @@ def _session_step(state: _WindowState, windows: SessionWindows) -> Step:
 
 
 class _Sliding:
-    """A record at t ends the window [t - size, t], and [t + 1, t + 1 + size] follows it.
+    """The step of an aggregation in sliding windows.
 
-    A new window starts from a neighbour's aggregate, whose timestamp is that of its last record.
-    Results come in the order of Java's, which also treats records before `size` apart.
+    A record at time t defines two windows: [t - size, t], which ends with it, and [t + 1, t + 1 +
+    size], which begins just after it. A new window starts from the aggregate of a neighbouring
+    window. An entry's timestamp is that of the last record in its window.
+
+    Results are emitted in the same order as in Java. As there, a record with t < size is handled
+    separately (`_early`).
     """
 
     def __init__(self, state: _WindowState, windows: SlidingWindows) -> None:

@@ -10,10 +10,10 @@ from sortedcontainers import SortedList
 
 
 class Backend(Protocol):
-    """Bytes by key, ordered by unsigned bytes. Reads see all earlier writes, committed or not."""
+    """A byte store whose keys are in unsigned byte order. Reads also see uncommitted writes."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """The value, or None."""
+        """Return the value of `key`, or None."""
         ...
 
     def write(self, changes: Mapping[bytes, bytes | None], /) -> None:
@@ -23,7 +23,10 @@ class Backend(Protocol):
     def scan(
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
     ) -> list[tuple[bytes, bytes]]:
-        """The first (or last) `limit` entries with start <= key < stop; None is no upper bound."""
+        """Return the first `limit` entries with start <= key < stop, or with `reverse` the last.
+
+        A `stop` of None means that there is no upper bound.
+        """
         ...
 
     def delete_range(self, start: bytes, stop: bytes, /) -> None:
@@ -42,11 +45,11 @@ class MemoryBackend:
         return len(self._data)
 
     def get(self, key: bytes, /) -> bytes | None:
-        """See `Backend`."""
+        """Return the value of `key`, or None."""
         return self._data.get(key)
 
     def write(self, changes: Mapping[bytes, bytes | None], /) -> None:
-        """See `Backend`."""
+        """Put each value. None deletes its key."""
         data, order = self._data, self._order
         for key, value in changes.items():
             if value is not None:
@@ -59,14 +62,14 @@ class MemoryBackend:
     def scan(
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
     ) -> list[tuple[bytes, bytes]]:
-        """See `Backend`."""
+        """Return up to `limit` entries with start <= key < stop, as `Backend.scan` describes."""
         if self._order is None:
             self._order = SortedList(self._data)
         keys = self._order.irange(start, stop, (True, False), reverse)
         return [(key, self._data[key]) for key in islice(keys, limit)]
 
     def delete_range(self, start: bytes, stop: bytes, /) -> None:
-        """See `Backend`."""
+        """Delete the entries with start <= key < stop."""
         if self._order is None:
             doomed = [key for key in self._data if start <= key < stop]
         else:

@@ -1,8 +1,29 @@
-"""The write-back cache: merges a key's updates until they are flushed.
+"""The write-back cache, which merges a key's updates until they are flushed.
 
-A step never shares a mutable object with the cache. `put` serializes such a value and `get` deserializes
-it each time, so results are the same whether an entry was cached, evicted or restored. Flat JSON
-values are copied instead, which gives the same.
+However often a key is updated between two flushes, the backend, the changelog and the *listener*
+get only its last value. The listener is the step that forwards a table's updates downstream.
+
+A key is in one of three states:
+
+| State     Held in   Meaning
+| --------  --------  -----------------------------------------------------------
+| uncached  -         Only the backend knows the value.
+| clean     `_clean`  The cache has the backend's value, or knows that it has none.
+| dirty     `_dirty`  The cache has a newer value or a delete, not yet flushed.
+
+`get` makes an uncached key clean, and `put` makes any key dirty. `flush` makes the dirty keys
+clean, and `evict` makes clean keys uncached. The executor flushes before each commit and when the
+caches are too large. It also flushes after each record if a later step needs every update.
+
+Invariants:
+
+- A key is never both clean and dirty, and a dirty key is never evicted.
+- Dirty entries are flushed in the order of their last updates. The listener sees each with the
+  topic, offset and headers of the record that last set it.
+- A step never shares a mutable object with the cache. Results are therefore the same whether an
+  entry was cached, evicted or restored. `put` serializes a mutable value, and every `get`
+  deserializes it. Small, flat JSON values are copied instead, which has the same effect. `folder`
+  makes the only exception, for the function of an aggregation.
 """
 
 from __future__ import annotations
@@ -25,10 +46,17 @@ from barnabas.streams.topology.serdes import INT64, Codec
 from barnabas.streams.topology.state.layouts import Changes, KeyLayout
 
 _Clean: TypeAlias = tuple[Any, int, bytes | None]
-"""The value, its timestamp and its bytes. The value or the bytes are None, or both if absent."""
+"""A clean entry: the value, its timestamp and its bytes.
+
+The value is None if only the bytes are cached, and the bytes are None if only the value is. Both
+are None if the key has no value.
+"""
 
 _Dirty: TypeAlias = tuple[Any, int, bytes | None, Any, Headers, str | None, int]
-"""As `_Clean`; then the key object, and the headers, topic and offset of the record that set it."""
+"""A dirty entry, which begins with the three fields of `_Clean`.
+
+The other fields are the key object, and the headers, topic and offset of the record that set it.
+"""
 
 Listener: TypeAlias = Callable[[Any, Change, int], object]
 
@@ -38,13 +66,16 @@ _IMMUTABLE: Final = frozenset({int, str, bytes, type(None)})
 """Values of these types are cached as objects. A float is not, since a serde may round it."""
 _COPIED: Final = frozenset({dict, list})
 _MAX_COPIED: Final = 16
-"""The size of a longer one is hard to estimate from its bytes."""
+"""The most items in a dict or list that is cached as a copy. Longer ones are cached as bytes.
+
+The memory that a longer one takes is hard to estimate from its serialized size.
+"""
 _PAGE: Final = 256
 _ENTRY_OVERHEAD: Final = 250
 
 
 class CurrentRecord(Protocol):
-    """What a store needs to know of the record in process."""
+    """The parts of the task's current record that a store needs. `Task` implements this."""
 
     topic: str | None
     row: Row
@@ -54,9 +85,9 @@ class CurrentRecord(Protocol):
 
 
 class Cache:
-    """Values by stored key, over a backend and a changelog.
+    """The cache of one store, in front of its backend and its changelog. Keys are backend keys.
 
-    With caching off every put is written, logged and passed to the listener at once.
+    With caching off, every `put` is immediately written, logged and passed to the listener.
     """
 
     def __init__(
@@ -74,22 +105,22 @@ class Cache:
         self.listener: Listener | None = None
         self.send_old = False
         self.listener_key: Callable[[bytes, Any], Any] | None = None
-        """Makes the listener's key from the stored key and the key that was put."""
+        """Builds the listener's key from the backend key and the `key_object` of `put`."""
         self.log_headers: Headers = ()
         self._backend = layout.backend
         self._changelog = changelog
         self._current = current
         self._caching = caching
-        self._dirty: dict[bytes, _Dirty] = {}  # In the order of their last updates.
+        self._dirty: dict[bytes, _Dirty] = {}  # ordered by last update
         self._clean: dict[bytes, _Clean] = {}
         self._dirty_order: SortedList[bytes] | None = None
         self._mean_bytes = 0.0
         self._copies = values.is_plain_json
         self._unwritten: Changes = {}
-        """During a flush: what the backend must get before it is read."""
+        """Changes that a flush in progress has not yet written. Reads must include them."""
 
     def get(self, key: bytes) -> Entry | None:
-        """The current entry."""
+        """Return the current entry of `key`, or None."""
         if (dirty := self._dirty.get(key)) is not None:
             value, timestamp, data, _, _, _, _ = dirty
         else:
@@ -103,16 +134,16 @@ class Cache:
         return None if data is None else (self.values.decode(data), timestamp)
 
     def get_flushed(self, key: bytes) -> Entry | None:
-        """The entry as the listener last saw it."""
+        """Return the entry as the listener last saw it, ignoring any unflushed update."""
         return self._opened(*self._read(key)) if key in self._dirty else Cache.get(self, key)
 
     def peek(self, key: bytes) -> Entry | None:
-        """The current entry. Leaves the cache as it is."""
+        """Return the current entry of `key` without adding it to the cache."""
         value, timestamp, data, *_ = self._dirty.get(key) or self._read(key)
         return self._opened(value, timestamp, data)
 
     def put(self, key: bytes, value: Any, timestamp: int, key_object: Any = None) -> None:
-        """Set a value; None deletes."""
+        """Set a value. None deletes the key. `key_object` is the key that the listener gets."""
         if not self._caching:
             self._write_through(key, value, timestamp, key_object)
             return
@@ -135,10 +166,14 @@ class Cache:
     def folder(
         self, add: Callable[[Any, Any, Any], Any], *, survives_errors: bool
     ) -> Callable[[bytes, Any, Any, int], bool]:
-        """`put` of `add(key, value, so_far)`, in one call for an entry that is dirty and an object.
+        """Return a fast path for aggregations, which does `get`, `add` and `put` in one call.
 
-        For any other entry the function does nothing, and returns False. `add` gets the cache's own
-        object, unless its task `survives_errors`: a call that fails may have changed it.
+        The returned function handles only an entry that is dirty and cached as an object. It
+        replaces the value with `add(key, value, so_far)`, and returns True. For any other entry it
+        does nothing, and returns False.
+
+        `add` normally gets the cache's own object. If the task `survives_errors`, it gets a copy,
+        because a call that fails may already have changed its argument.
         """
         dirty, now, put = self._dirty, self._current, self.put
 
@@ -168,7 +203,7 @@ class Cache:
     def scan(
         self, start: bytes, stop: bytes | None, reverse: bool = False
     ) -> Iterator[tuple[bytes, Entry]]:
-        """The entries with start <= key < stop. The store may change meanwhile."""
+        """Yield the entries with start <= key < stop. The caller may write while it iterates."""
         self._write()
         if self._dirty_order is None:
             self._dirty_order = SortedList(self._dirty)
@@ -189,7 +224,7 @@ class Cache:
             start, stop = (start, keys[-1]) if reverse else (keys[-1] + b"\0", stop)
 
     def first_key(self, start: bytes, stop: bytes) -> bytes | None:
-        """The first key with start <= key < stop. It may be that of an entry just deleted."""
+        """Return the first key with start <= key < stop. It may have an unflushed delete."""
         self._write()
         if self._dirty_order is None:
             self._dirty_order = SortedList(self._dirty)
@@ -234,11 +269,11 @@ class Cache:
             self.layout.write(changes)
 
     def checkpoint(self) -> None:
-        """Save the store's metadata and expire old entries. Follows a flush."""
+        """Save the store's metadata and delete expired entries. Call it after a flush."""
         self.layout.checkpoint()
 
     def size_bytes(self) -> int:
-        """An estimate of the memory held, from the sizes of values read and written lately."""
+        """Estimate the cache's memory from the sizes of recently read and written values."""
         if self._dirty:
             newest = next(reversed(self._dirty))
             value, _, data, *_ = self._dirty[newest]
@@ -247,7 +282,7 @@ class Cache:
         return int((len(self._dirty) + len(self._clean)) * each)
 
     def evict(self, share: float) -> None:
-        """Forget that share of the clean entries, those written or read first."""
+        """Evict the fraction `share` of the clean entries, starting with those cached first."""
         self._clean = dict(islice(self._clean.items(), round(len(self._clean) * share), None))
 
     def _write_through(self, key: bytes, value: Any, timestamp: int, key_object: Any) -> None:
@@ -258,6 +293,7 @@ class Cache:
             self._notify(key, key_object, self.values.load(data), old, timestamp)
 
     def _logged(self, key: bytes, data: bytes | None, timestamp: int) -> bytes | None:
+        """Append an update to the changelog, and return its value in the backend's format."""
         if self._changelog is not None:
             headers = () if data is None else self.log_headers
             self._changelog.append(key[self.layout.head_bytes :], data, timestamp, headers)

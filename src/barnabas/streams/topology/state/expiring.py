@@ -1,7 +1,8 @@
 """A time to live for the entries of a key-value store, in event time.
 
-Reads hide an expired entry at once, so results do not depend on when it is deleted. Each flush
-deletes some, as it goes round the store.
+Reads hide an entry as soon as it has expired, so results do not depend on when it is deleted.
+Deletion is incremental, by a *sweep*: each of the task's flushes examines the next range of keys,
+and deletes the expired ones. After the last key, the sweep starts again at the first.
 """
 
 from __future__ import annotations
@@ -16,23 +17,26 @@ from barnabas.streams.topology.windows import FOREVER
 
 _MAX_SWEEP: Final = 32_000
 _SWEEP: Final = 1_000
-"""The least number of entries that a flush looks at."""
+"""The minimum number of entries that one flush examines."""
 
 
 class ExpiringCache(Cache):
-    """An entry expires `ttl_ms` after its timestamp. Call `expire_after` before any other method."""
+    """A cache whose entries expire `ttl_ms` after their timestamps.
+
+    Call `expire_after` before any other method.
+    """
 
     def expire_after(self, ttl_ms: int, keys: Codec) -> None:
-        """Set the time to live. `keys` reads the key of a deleted entry for the listener."""
+        """Set the time to live. `keys` decodes the keys of deleted entries for the listener."""
         self._ttl_ms = ttl_ms
         self._keys = keys
         self.horizon: Callable[[], int] = lambda: -1
-        """The watermark by which entries expire."""
+        """Returns the watermark by which entries expire."""
         self._cursor = b""
         self._puts = 0
         self._limit, self._last_time = _SWEEP, -1
         self._oldest = -1
-        """No entry has an earlier timestamp."""
+        """A lower bound for the timestamps of all entries."""
         self._oldest_in_round = FOREVER
 
     def _live(self, entry: Entry | None) -> Entry | None:
@@ -40,27 +44,27 @@ class ExpiringCache(Cache):
         return entry if timestamp + self._ttl_ms > self.horizon() else None
 
     def remembers(self, timestamp: int) -> bool:
-        """Whether no entry of that time or later has expired."""
+        """Whether all entries with this timestamp or a later one are still unexpired."""
         return max(timestamp, 0) + self._ttl_ms > self.horizon()
 
     def get(self, key: bytes) -> Entry | None:
-        """See `Cache`."""
+        """Return the current entry of `key`, or None if it is missing or has expired."""
         return self._live(super().get(key))
 
     def peek(self, key: bytes) -> Entry | None:
-        """See `Cache`."""
+        """Like `get`, but without adding the entry to the cache."""
         return self._live(super().peek(key))
 
     def scan(
         self, start: bytes, stop: bytes | None, reverse: bool = False
     ) -> Iterator[tuple[bytes, Entry]]:
-        """See `Cache`."""
+        """Yield the unexpired entries with start <= key < stop."""
         return (
             (key, entry) for key, entry in super().scan(start, stop, reverse) if self._live(entry)
         )
 
     def put(self, key: bytes, value: Any, timestamp: int, key_object: Any = None) -> None:
-        """See `Cache`."""
+        """Set a value as `Cache.put` does, and keep track of the oldest timestamp."""
         self._puts += 1
         if timestamp < self._oldest_in_round:
             self._oldest_in_round, self._oldest = timestamp, min(self._oldest, timestamp)
@@ -68,11 +72,15 @@ class ExpiringCache(Cache):
 
     @property
     def is_sweeping(self) -> bool:
-        """Whether expired entries may be left."""
+        """Whether the store may still contain expired entries that have to be deleted."""
         return self._oldest + self._ttl_ms <= self.horizon()
 
     def expire(self) -> None:
-        """Delete expired entries. It looks at more than were put, so it keeps up with any rate."""
+        """Examine the next range of keys, and delete the expired entries.
+
+        The range has at least twice as many entries as were put since the last call, so deletion
+        keeps up with any rate of writes.
+        """
         puts, self._puts, time = self._puts, 0, self.horizon()
         if not self.is_sweeping:
             return

@@ -1,8 +1,11 @@
-"""Keys that are equal as objects but not as bytes.
+"""Handles keys that are equal as objects but have different bytes.
 
-Stores, joins and partitions go by a key's bytes. A dict's fields are written in its own order,
-since sorting them would move existing keys to other partitions; two orders are reported. Stored
-keys that their serde has come to write differently are moved to their new bytes.
+Stores, joins and partitioning all compare keys by their bytes. That matters in two cases:
+
+- A dict's fields are serialized in the dict's own order, because sorting them would move existing
+  keys to other partitions. `watching_field_order` warns if the same fields occur in two orders.
+- A serde may serialize a key differently than it did when the key was stored. `migrate_keys` moves
+  such entries to their new bytes.
 """
 
 from __future__ import annotations
@@ -21,12 +24,12 @@ from barnabas.streams.topology.state.stores import CachedStore, StateStore
 _MAX_ORDERS: Final = 1_000
 _SAMPLE: Final = 256
 _MAX_MOVES: Final = 200_000
-"""Moves are kept in memory until the first commit."""
+"""The most entries of a store that one start moves. Moves stay in memory until the first commit."""
 _log = logging.getLogger("barnabas.streams")
 
 
 def watching_field_order(keys: Codec, store: str) -> Codec:
-    """The codec, which also warns once if dict keys have the same fields in two orders."""
+    """Wrap a key codec so that it warns, once, if dict keys have the same fields in two orders."""
     encode = keys.encode
     known: set[tuple[Any, ...]] = set()
     first: dict[frozenset[Any], tuple[Any, ...]] = {}
@@ -68,7 +71,7 @@ def _stored_keys(store: CachedStore) -> Iterator[bytes]:
 
 
 def _rewritten(store: CachedStore, stored: bytes) -> bytes:
-    """Where the serde would put the entry today."""
+    """Return the backend key that the entry at `stored` would get from the current serde."""
     layout, keys = store.cache.layout, store.keys
     try:
         if not isinstance(layout, SegmentedLayout):
@@ -84,9 +87,11 @@ def _rewritten(store: CachedStore, stored: bytes) -> bytes:
 
 
 def migrate_keys(store: StateStore) -> None:
-    """Move entries whose JSON keys lack a field with a default, or list a set in another order.
+    """Move entries whose stored JSON keys differ from what the serde writes for them.
 
-    Call it before the store has a listener. It looks further only if the first keys need it.
+    Such a key lacks a field that has a default, or lists a set in a different order. The whole
+    store is scanned only if one of its first `_SAMPLE` keys differs. Call this before the store has
+    a listener.
     """
     if not isinstance(store, CachedStore) or not store.keys.is_json:
         return

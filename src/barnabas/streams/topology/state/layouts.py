@@ -1,7 +1,8 @@
-"""Where the records of a changelog lie in a backend.
+"""How each kind of store arranges its entries in a backend.
 
-A stored value is its int64 timestamp, then its bytes. A key-value store uses keys as they are.
-The other kinds prefix a tag, so that their metadata and time index share the backend.
+A backend value is an int64 timestamp followed by the serialized value. A key-value store uses the
+serialized keys as they are. The other kinds begin each key with a tag (`META`, `DATA` or `INDEX`),
+so that their metadata and their time index can share the backend with the data.
 """
 
 from __future__ import annotations
@@ -18,18 +19,24 @@ META: Final = b"\x00"
 DATA: Final = 1
 INDEX: Final = 2
 SEGMENT_HEAD: Final = Struct(">BqI")
-"""Tag, segment, length of the user's key. The changelog's key follows."""
+"""The start of a window's backend key: the tag, the segment and the length of the user's key.
+
+The changelog's key follows it.
+"""
 TAGGED: Final = Struct(">Bq")
 _META: Final = Struct(">qqq")
 _MIN_SEGMENT_MS: Final = 60_000
 LINGER_MS: Final = 10_000
-"""Expired entries stay this long, to show whether a record that is a little late has missed one."""
+"""How long expired entries are kept before they are deleted.
+
+They show whether a slightly late record has really missed an entry.
+"""
 
 Changes = dict[bytes, bytes | None]
 
 
 def successor(prefix: bytes) -> bytes | None:
-    """The first key after all that begin with the prefix."""
+    """Return the smallest key after all keys that begin with `prefix`, or None if there is none."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else None
 
@@ -38,7 +45,7 @@ class KeyLayout:
     """The layout of a key-value store."""
 
     head_bytes = 0
-    """How much of a stored key is not part of the changelog's key."""
+    """The length of the prefix that a backend key has in front of the changelog's key."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -60,10 +67,11 @@ class KeyLayout:
 
 
 class SegmentedLayout(KeyLayout):
-    """Window and session stores: entries grouped by time, so that a range delete expires them.
+    """The layout of window and session stores.
 
-    A changelog key is the user's key and a suffix that begins with the entry's int64 time:
-    a window's start, a session's end.
+    Entries are grouped into segments of time, so that one range delete removes the expired ones. A
+    changelog key is the user's key and a suffix. The suffix begins with the entry's time as an
+    int64, which is a window's start or a session's end.
     """
 
     head_bytes = SEGMENT_HEAD.size
@@ -76,17 +84,18 @@ class SegmentedLayout(KeyLayout):
         indexed: bool,
         horizon: Callable[[], int],
     ) -> None:
-        """Entries expire by the newest one's time, but no faster than `horizon` moves.
+        """Entries expire relative to the newest entry or to `horizon()`, whichever is earlier.
 
-        The newest may be ahead of records that are still to come: from a slower upstream task,
-        or again after a crash.
+        The newest entry alone is not enough, because older records may still arrive. They can come
+        from a slower upstream task, or be processed again after a crash.
         """
         super().__init__(backend)
         self.suffix_bytes = suffix_bytes
         self.retention = max(retention, 1)
         self._indexed = indexed
         self._saved = backend.get(META)
-        # The segment width is kept with the data, so a changed retention still finds it.
+        # The segment width is saved with the data, so that entries are still found after the
+        # retention has changed.
         fresh = (-1, 0, max(retention // 2, _MIN_SEGMENT_MS))
         self.time, self.sequence, self.width = _META.unpack(self._saved) if self._saved else fresh
         self.horizon = horizon
@@ -101,17 +110,17 @@ class SegmentedLayout(KeyLayout):
         return max(oldest - LINGER_MS, 0) // int(self.width)
 
     def head(self, key: bytes, time: int) -> bytes:
-        """A stored key without its suffix."""
+        """Return the backend key for a user's key at `time`, without the suffix."""
         return SEGMENT_HEAD.pack(DATA, time // self.width, len(key)) + key
 
     def stored_key(self, logged: bytes) -> tuple[bytes, int]:
-        """The stored key and the time of a changelog key."""
+        """Convert a changelog key to its backend key, and also return the entry's time."""
         length = len(logged) - self.suffix_bytes
         (time,) = INT64.unpack_from(logged, length)
         return SEGMENT_HEAD.pack(DATA, time // self.width, length) + logged, time
 
     def write(self, changes: Changes) -> None:
-        """Apply changes, and keep the time index if the store has one."""
+        """Apply changes, and update the time index if the store has one."""
         if self._indexed:
             tag, size = bytes([INDEX]), self.suffix_bytes
             changes = changes | {
@@ -121,7 +130,7 @@ class SegmentedLayout(KeyLayout):
         self.backend.write(changes)
 
     def checkpoint(self) -> None:
-        """See `KeyLayout`."""
+        """Save the layout's metadata, and delete the segments that have expired."""
         meta = _META.pack(self.time, self.sequence, self.width)
         if meta != self._saved and self.time >= 0:
             self.backend.write({META: meta})
@@ -134,7 +143,7 @@ class SegmentedLayout(KeyLayout):
                 self.backend.delete_range(TAGGED.pack(INDEX, 0), stop)
 
     def restore(self, batch: InputBatch) -> None:
-        """See `KeyLayout`."""
+        """Apply changelog records, skipping those whose segments have expired."""
         changes: Changes = {}
         floor = self._first_segment(self.oldest) * self.width
         for key, value, timestamp in zip(batch.keys, batch.values, batch.timestamps, strict=True):

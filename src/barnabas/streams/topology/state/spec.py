@@ -67,11 +67,11 @@ class StoreSpec:
     window_size_ms: int = 0
     duplicates: bool = False
     indexed: bool = False
-    """Whether it also lists its entries by time, to emit windows as they close."""
+    """Whether the store also has an index by time, for emitting windows as they close."""
     max_entries: int | None = None
     ttl_ms: int | None = None
     days: LocalDayWindows | None = None
-    """Set if its windows are these, which differ in length."""
+    """The window definition, if the windows are local days and so differ in length."""
 
     def __post_init__(self) -> None:
         check_name("A store's name", self.name)
@@ -80,12 +80,15 @@ class StoreSpec:
 
     @property
     def fingerprint(self) -> str:
-        """Differs between two definitions if one would misread the other's local state."""
+        """A summary of the storage format. If it changes, existing local state would be misread."""
         size = f":{self.window_size_ms}" if self.kind == "window" and not self.duplicates else ""
         return self.kind + size + ":duplicates" * self.duplicates + ":indexed" * self.indexed
 
     def changelog_configs(self, additional_retention_ms: int) -> dict[str, str]:
-        """Return the changelog's configs. It keeps windows `additional_retention_ms` longer."""
+        """Return the changelog's configs.
+
+        The changelog keeps windows `additional_retention_ms` longer than the store does.
+        """
         configs = {"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"}
         if self.kind in ("window", "session"):
             configs["cleanup.policy"] = "compact,delete"
@@ -95,14 +98,20 @@ class StoreSpec:
         return configs | {name: str(value) for name, value in self.topic_config.items()}
 
     def restore(self, backend: Backend, batch: InputBatch, horizon: int = FOREVER) -> None:
-        """Apply a `batch` of the changelog to `backend`. Windows expire only up to `horizon`."""
+        """Apply a `batch` of changelog records to `backend`.
+
+        Windows expire as if time had advanced no further than `horizon`.
+        """
         if self.kind == "versioned":
             restore_versions(backend, batch)
         else:
             self._layout(backend, lambda: horizon).restore(batch)
 
     def key_bytes(self, key: Any, config: TaskConfig, topic: str) -> bytes:
-        """Return the bytes that partition `key`. `config` and `topic` bind the serde."""
+        """Return the bytes that choose the partition of `key`.
+
+        `config` and `topic` are for the serde.
+        """
         serde = self.key
         if isinstance(key, Windowed):
             key, serde = key.key, serde.inner if isinstance(serde, WindowedSerde) else serde
@@ -111,11 +120,13 @@ class StoreSpec:
     def open_read_only(
         self, backend: Backend, config: TaskConfig, topic: str, horizon: int = FOREVER
     ) -> Any:
-        """Return a store that reads `backend` as it is. `config` and `topic` bind the serdes.
+        """Return a read-only store over `backend`, for use without a running task.
 
-        Windows expire by the newest one, but only up to `horizon`.
+        `config` and `topic` are for the serdes. Windows expire relative to the newest window or to
+        `horizon`, whichever is earlier.
         """
-        spec = replace(self, ttl_ms=None)  # Without a task there is no time to expire by.
+        # Without a task there is no watermark, so the time to live is not applied.
+        spec = replace(self, ttl_ms=None)
         store = spec.open(backend, config, topic, None, _NoRecord(), False)
         if isinstance(store, SegmentedStore):
             store.layout.horizon = lambda: horizon
@@ -130,13 +141,13 @@ class StoreSpec:
         current: CurrentRecord,
         caching: bool,
     ) -> StateStore:
-        """Return the typed store of a task.
+        """Open the store for a task, and return it.
 
         Args:
             backend: Holds the bytes.
-            config, topic: Bind the serdes.
+            config, topic: The settings and the topic name that the serdes use.
             changelog: Collects the updates, if the store is logged.
-            current: The task's record in process.
+            current: Gives access to the task's current record.
             caching: Whether the task allows caches.
         """
         keys = bind(self.key, config, topic, "key")
@@ -147,7 +158,8 @@ class StoreSpec:
             versions = Versions(backend, values, changelog, self.retention_ms)
             return VersionedStore(self.name, versions, keys, current)
         caching = caching and self.caching and not self.duplicates
-        layout = self._layout(backend, lambda: FOREVER)  # A task replaces the horizon.
+        # A task later replaces this horizon with its own (see `engine/expiry.py`).
+        layout = self._layout(backend, lambda: FOREVER)
         kind = Cache if self.ttl_ms is None else ExpiringCache
         cache = kind(self.name, layout, values, changelog, current, caching)
         if isinstance(cache, ExpiringCache) and self.ttl_ms is not None:
@@ -269,7 +281,7 @@ class Stores:
         """Define a `WindowStore`. For `name`, `key`, `value` and `options` see `Stores`.
 
         Args:
-            retention: A window expires when a newer window starts this much later.
+            retention: A window expires once there is a window that starts this much later.
             window_size: The length of a window.
             retain_duplicates: Whether a put appends to a window instead of replacing its value.
 
@@ -317,7 +329,7 @@ class Stores:
         """Define a `VersionedStore`. For `name`, `key`, `value` and `options` see `Stores`.
 
         Args:
-            history_retention: How far back it serves lookups and takes writes.
+            history_retention: How far back in time the store answers lookups and accepts writes.
 
         Example:
             Stores.versioned("prices", timedelta(days=7), key=String(), value=Long())

@@ -25,7 +25,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 WINDOW_SUFFIX: Final = Struct(">qI")
-"""The window's start, and a sequence number that is 0 unless duplicates are retained."""
+"""Ends a window's key: its start, and a sequence number that is 0 unless duplicates are kept."""
 _FEW_SEGMENTS: Final = 4
 
 
@@ -37,7 +37,7 @@ class ValueAndTimestamp(NamedTuple, Generic[V]):
 
 
 class StateStore:
-    """What all stores share. Without a current record, a store is read-only."""
+    """The base class of all stores. A store whose `current` is None is read-only."""
 
     def __init__(self, name: str, keys: Codec, current: CurrentRecord | None) -> None:
         self.name = name
@@ -148,13 +148,13 @@ class LruStore(KeyValueStore[K, V]):
         self._used = OrderedDict.fromkeys(key for _, key in by_age)
 
     def get_with_timestamp(self, key: K) -> ValueAndTimestamp[V] | None:
-        """See `KeyValueStore`."""
+        """Return the value of `key` and when it was put, or None. Counts as a use of the key."""
         if (stored := self._key(key)) in self._used:
             self._used.move_to_end(stored)
         return super().get_with_timestamp(key)
 
     def put(self, key: K, value: V | None, timestamp: int | None = None) -> None:
-        """See `KeyValueStore`."""
+        """Set `key` to `value`. If the store is full, delete the least recently used key."""
         super().put(key, value, timestamp)
         self._used.pop(stored := self._key(key), None)
         if value is not None:
@@ -165,7 +165,7 @@ class LruStore(KeyValueStore[K, V]):
 
 
 class SegmentedStore(CachedStore, Generic[K, V]):
-    """Entries by key and time, which expire as later ones are put."""
+    """The base class of window and session stores. Old entries expire as later ones are put."""
 
     def __init__(self, cache: Cache, keys: Codec, current: CurrentRecord | None) -> None:
         super().__init__(cache, keys, current)
@@ -173,21 +173,27 @@ class SegmentedStore(CachedStore, Generic[K, V]):
         self.layout = cache.layout
 
     def windowed(self, stored: bytes, key: Any) -> Windowed[Any]:
-        """The key in the window of a stored key."""
+        """Combine `key` with the window that is encoded in the backend key `stored`."""
         raise NotImplementedError
 
     def user_key(self, stored: bytes) -> bytes:
-        """Return the serialized key inside a `stored` key."""
+        """Return the serialized user's key that is inside the backend key `stored`."""
         return stored[self.layout.head_bytes : -self.layout.suffix_bytes]
 
     def entries(
         self, key: bytes, first: int, last: int, reverse: bool = False
     ) -> Iterator[tuple[bytes, Entry]]:
-        """Yield the live entries of `key` from time `first` to `last`, in order or in `reverse`."""
+        """Yield the unexpired entries of `key` with times from `first` to `last`.
+
+        They come oldest first, or newest first with `reverse`.
+        """
         return self._stored(key, max(first, self.layout.oldest), last, reverse)
 
     def may_have_had(self, key: bytes, first: int, last: int) -> bool:
-        """Whether `key` has, or may have had, an entry from time `first` to `last`."""
+        """Whether `key` has an entry with a time from `first` to `last`, or may have had one.
+
+        The result is also True if the range is so old that its entries may have been deleted.
+        """
         first = max(first, 0)
         if first <= last and first < self.layout.oldest - LINGER_MS:
             return True
@@ -209,7 +215,11 @@ class SegmentedStore(CachedStore, Generic[K, V]):
             )
 
     def _filled_segments(self, first: int, last: int) -> Iterator[int]:
-        """While the watermark is behind, nothing expires and the span of segments has no bound."""
+        """Yield the numbers of the segments from `first` to `last` that contain entries.
+
+        Nothing expires while the watermark lags, so the range can be too large to try every
+        segment.
+        """
         stop = TAGGED.pack(DATA, last + 1)
         while (key := self.cache.first_key(TAGGED.pack(DATA, first), stop)) is not None:
             _, segment = TAGGED.unpack_from(key)
@@ -217,7 +227,10 @@ class SegmentedStore(CachedStore, Generic[K, V]):
             first = segment + 1
 
     def indexed(self, first: int, limit: int = 256) -> Iterator[tuple[bytes, int]]:
-        """Yield flushed keys and times from time `first` on, reading `limit` at a time."""
+        """Yield the backend key and the time of each flushed entry, from the time `first` on.
+
+        This reads the store's time index, `limit` entries at a time.
+        """
         start = TAGGED.pack(INDEX, max(first, 0))
         while page := self.layout.backend.scan(start, bytes([INDEX + 1]), limit, False):
             for key, _ in page:
@@ -280,16 +293,21 @@ class WindowStore(SegmentedStore[K, V]):
         self._duplicates = duplicates
 
     def windowed(self, stored: bytes, key: Any) -> Windowed[Any]:
-        """Return `key` in the window of a `stored` key."""
+        """Combine `key` with the window that is encoded in the backend key `stored`."""
         (start,) = INT64.unpack_from(stored, -12)
         if self._days is not None:
             return Windowed(key, *self._days.bounds(start))
-        end = start + self._size  # Every update comes here, and `Windowed(...)` is slower.
+        end = start + self._size
+        # This runs for every update, and `tuple.__new__` is faster than `Windowed(...)`.
         return tuple.__new__(Windowed, (key, start, end if end < FOREVER else FOREVER))
 
     def entry(self, key: bytes, start_ms: int, flushed: bool = False) -> Entry | None:
-        """Return the live entry of `key` at `start_ms`. `flushed` ignores unflushed updates."""
-        # An update that waited in a cache sees the windows that were live when it was made.
+        """Return the unexpired entry of `key` in the window at `start_ms`, or None.
+
+        With `flushed`, updates that are still in the cache are ignored.
+        """
+        # An update that was delayed in a cache must still see the windows that were unexpired when
+        # it was made. So a `flushed` read expires windows as of the last checkpoint.
         if start_ms < (self.layout.oldest_at_checkpoint if flushed else self.layout.oldest):
             return None
         stored = self.layout.head(key, start_ms) + WINDOW_SUFFIX.pack(start_ms, 0)
@@ -346,7 +364,7 @@ class WindowStore(SegmentedStore[K, V]):
         return self._every_key(from_ms, to_ms, first_key, last_key)
 
     def all(self) -> Iterator[tuple[Windowed[K], V]]:
-        """All live windows."""
+        """Iterate over the unexpired windows of all keys."""
         return self.fetch_all()
 
 
@@ -360,12 +378,15 @@ class SessionStore(SegmentedStore[K, V]):
     """
 
     def windowed(self, stored: bytes, key: Any) -> Windowed[Any]:
-        """Return `key` in the window of a `stored` key."""
+        """Combine `key` with the session that is encoded in the backend key `stored`."""
         end, start = TWO_INT64.unpack(stored[-16:])
         return Windowed(key, start, end)
 
     def entry(self, session: Windowed[K], flushed: bool = False) -> Entry | None:
-        """Return the entry of a live `session`. `flushed` ignores unflushed updates."""
+        """Return the entry of `session`, or None if it is missing or has expired.
+
+        With `flushed`, updates that are still in the cache are ignored.
+        """
         key, start, end = session
         if end < (self.layout.oldest_at_checkpoint if flushed else self.layout.oldest):
             return None
@@ -398,11 +419,11 @@ class SessionStore(SegmentedStore[K, V]):
         return [(session, value) for session, value in found if session.start_ms <= latest_start_ms]
 
     def fetch(self, key: K, *, reverse: bool = False) -> Iterator[tuple[Windowed[K], V]]:
-        """Iterate over the live sessions of `key`, latest first with `reverse`."""
+        """Iterate over the unexpired sessions of `key`, latest first with `reverse`."""
         return self._pairs(self.entries(self._key(key), 0, FOREVER, reverse))
 
     def all(
         self, *, first_key: K | None = None, last_key: K | None = None
     ) -> Iterator[tuple[Windowed[K], V]]:
-        """Iterate over the live sessions of all keys, or from `first_key` to `last_key`."""
+        """Iterate over the unexpired sessions of all keys, or from `first_key` to `last_key`."""
         return self._every_key(0, FOREVER, first_key, last_key)

@@ -21,7 +21,7 @@ V = TypeVar("V")
 _HEAD: Final = Struct(">BI")
 _TOMBSTONE: Final = b"\x00"
 _END: Final = b"\x80"
-"""Sorts after every timestamp."""
+"""A key suffix that sorts after every timestamp. It is the upper bound for scans of one key."""
 
 
 class VersionedRecord(NamedTuple, Generic[V]):
@@ -55,7 +55,10 @@ def restore_versions(backend: Backend, batch: InputBatch) -> None:
 
 
 class Versions:
-    """Versions by serialized key and timestamp. Has the table-facing methods of `Cache`."""
+    """The storage of a versioned store, which has an entry for each serialized key and timestamp.
+
+    It offers the methods of `Cache` that tables use, but writes directly to the backend.
+    """
 
     def __init__(
         self,
@@ -72,20 +75,24 @@ class Versions:
         self._history_ms = history_ms
         self._time = _store_time(backend)
         self.horizon: Callable[[], int] = lambda: FOREVER
-        """The watermark by which history expires."""
+        """Returns the watermark by which old versions expire."""
 
     @property
     def _horizon(self) -> int:
         return min(self._time, self.horizon()) - self._history_ms
 
     def get(self, key: bytes) -> Entry | None:
-        """The latest value."""
+        """Return the latest version of `key`, or None."""
         return self._newest(_head(key), _END)
 
     get_flushed = get
 
     def get_as_of(self, key: bytes, timestamp: int) -> Entry | None:
-        """The value at that time. Before the retained history only the latest value can answer."""
+        """Return the version of `key` that was valid at `timestamp`, or None.
+
+        For a time before the retained history, only the key's latest version can be returned, and
+        only if it was already valid then.
+        """
         if timestamp < max(self._horizon, 0) or timestamp >= FOREVER:
             latest = self.get(key)
             _, since = latest or NO_ENTRY
@@ -93,7 +100,7 @@ class Versions:
         return self._newest(_head(key), INT64.pack(timestamp + 1))
 
     def has_forgotten(self, key: bytes, timestamp: int) -> bool:
-        """Whether `get_as_of` cannot know the value at that time."""
+        """Whether the version at `timestamp` may have expired, so `get_as_of` can miss it."""
         if self.accepts(timestamp):
             return False
         head = _head(key)
@@ -116,7 +123,8 @@ class Versions:
             changes[META] = INT64.pack(timestamp)
         self._backend.write(changes)
         if newest and (horizon := self._horizon) > 0:
-            # Only the last version before the horizon can still answer a lookup.
+            # Of the versions before the retained history, only the last can still be the result of
+            # a lookup. Delete the others.
             old = self._backend.scan(head, head + INT64.pack(horizon + 1), 64, False)
             if len(old) > 1:
                 self._backend.write({version: None for version, _ in old[:-1]})
@@ -129,7 +137,7 @@ class Versions:
             self.listener(key_object, change, timestamp)
 
     def history(self, key: bytes) -> Iterator[VersionedRecord[Any]]:
-        """The key's values, newest first."""
+        """Yield the retained versions of `key`, newest first."""
         head = _head(key)
         stop, valid_to = head + _END, None
         while page := self._backend.scan(head, stop, 256, True):
