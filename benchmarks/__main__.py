@@ -1,7 +1,7 @@
 """`make bench`: run comparisons, store their results, and write the pages from what is stored.
 
 Each part runs in a process group of its own, under a time limit, so one that fails or hangs does
-not stop the others. A missed target is shown in the table and does not fail the command.
+not stop the others.
 """
 
 from __future__ import annotations

@@ -89,24 +89,24 @@ def compare_writes(run: Run, ours: Target, kafka: Target) -> None:
     Single records come first: they make the most requests, and so warm the JVM up for all rows.
     """
     replicated = len(ours.nodes) > 1
-    for connections, target, patience in ((20, 1.3, 300 if replicated else 120), (1, 1.5, 48)):
+    for connections, patience in ((20, 300 if replicated else 120), (1, 48)):
         title = f"single records, {connections} × 5 in flight"
         partitions = 12 if replicated and connections > 1 else 1
         run.compare(
-            [Figure(title, "requests/s", target=1.5 if replicated else target)],
+            [Figure(title, "requests/s")],
             both_modes(partial(single_events, connections, partitions), ours, kafka),
             Work(4_000, 200_000, patience),
         )
     for label, size in SIZES.items():
         run.compare(
-            [Figure(f"produce {label}", "records/s", target=1.5 if replicated else 1.3)],
+            [Figure(f"produce {label}", "records/s")],
             both_modes(partial(produce, size, 6 if replicated else 1), ours, kafka),
             bulk_work(size, 180 if replicated else 40),
         )
     run.compare(
         [
             Figure("produce to fetch, p50", "ms", "p50", lower_is_better=True),
-            Figure("produce to fetch, p99", "ms", "p99", True, target=1 if replicated else None),
+            Figure("produce to fetch, p99", "ms", "p99", True),
         ],
         both_modes(latency, ours, kafka),
         Work(500),

@@ -19,7 +19,7 @@ INTRODUCTION = """# Results
 
 `make bench` writes this page from the files in `results/`. A cell has the median of the rounds, and their range in
 brackets. A ratio is ours ÷ the peer's. It is *inconclusive* unless one side is ahead in every round, and by more than 5 % in
-the median. Targets apply to the first column. [README.md](README.md) describes the method.
+the median. [README.md](README.md) describes the method.
 """
 
 
@@ -68,19 +68,6 @@ def _ratio(row: Row, column: Column) -> str:
     return f"{number(found.value)}, {'better' if better else 'worse'}"
 
 
-def _target(row: Row) -> str:
-    figure, ours = row.figure, row.columns[0].rounds
-    if figure.limit is not None:
-        text, met = f"≤ {figure.limit:g} {figure.unit}", summary.spread(ours).median <= figure.limit
-    elif figure.target is not None:
-        found = summary.ratio(ours, row.columns[-1].rounds)
-        text = f"{'≤' if figure.lower_is_better else '≥'} {figure.target:g}"
-        met = summary.meets(found, figure.target, lower_is_better=figure.lower_is_better)
-    else:
-        return ""
-    return f"{text}: {'met' if met else 'missed'}"
-
-
 def _table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
     rule = "|---|" + "--:|" * (len(head) - 1)
     first, *others = (f"| {' | '.join(cells)} |" for cells in (head, *lines))
@@ -97,11 +84,10 @@ def _tables(rows: Sequence[Row]) -> list[str]:
                 f"{row.figure.title}, {row.figure.unit}",
                 *map(_cell, row.columns),
                 *(_ratio(row, column) for column in row.columns[:-1]),
-                _target(row),
             ]
             for row in group
         ]
-        tables.append(_table(["measure", *names, *ratios, "target"], lines))
+        tables.append(_table(["measure", *names, *ratios], lines))
     return tables
 
 

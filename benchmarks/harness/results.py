@@ -27,10 +27,6 @@ class Figure(msgspec.Struct, frozen=True, omit_defaults=True):
     key: str = "rate"
     """Which value of a round it is."""
     lower_is_better: bool = False
-    target: float | None = None
-    """For the ratio of the first column to the peer."""
-    limit: float | None = None
-    """For the first column's own median: at most this."""
 
 
 class Column(msgspec.Struct):

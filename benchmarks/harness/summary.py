@@ -61,12 +61,6 @@ def ratio(ours: Sequence[float], peer: Sequence[float]) -> Ratio:
     return Ratio(top / bottom if bottom else math.inf, close or not one_sided)
 
 
-def meets(found: Ratio, target: float, *, lower_is_better: bool = False) -> bool:
-    """Whether the medians reach the target. An inconclusive ratio also counts as 1."""
-    values = (found.value, 1) if found.inconclusive else (found.value,)
-    return max(values) <= target if lower_is_better else min(values) >= target
-
-
 def next_count(count: int, seconds: float, wanted_seconds: float, most: int) -> int:
     """The work for a round of `wanted_seconds`. A very short round says little: tenfold at most."""
     factor = min(wanted_seconds / max(seconds, 1e-9), 10)

@@ -50,7 +50,7 @@ PARTS = (
         "Four Java producers send 1 KB records with random keys to 100 partitions of one node, and two "
         "consumers read along. Clients have their default settings. Latency runs from the time a record "
         "was due until a consumer has it; the first half second of a round is left out. CPU and memory "
-        f"are the node's. {_MODES}",
+        f"are the node's. {_MODES}\n\n![Latency against rate, for Barnabas and Apache Kafka](latency.svg)",
     ),
     Part(
         "keyed-shapes",
@@ -149,7 +149,7 @@ PARTS = (
     ),
     Part(
         "security",
-        "TLS, SASL and ACLs",
+        "Logins and 10,000 ACLs",
         "security:measure",
         8,
         "One node with 10,000 ACLs and one partition. Both sides check every record and acknowledge "
@@ -214,17 +214,11 @@ PARTS = (
 )
 
 HEADLINES = (
-    Headline("one node's limit, keyed", "capacity", "12 batches in a request"),
-    Headline("keyed, 10,000 records/s: p50", "keyed", "10,000/s: p50"),
-    Headline("keyed, 10,000 records/s: p99", "keyed", "10,000/s: p99"),
-    Headline("keyed, 10,000 records/s: CPU", "keyed", "10,000/s: CPU"),
-    Headline("keyed, 10,000 records/s: memory", "keyed", "10,000/s: memory"),
-    Headline("keyed, flat out", "keyed", "flat out"),
-    Headline("one partition: produce 100 B", "node", "produce 100 B"),
-    Headline("one partition: consume 100 B", "node", "consume 100 B"),
-    Headline("one partition: single records", "node", "single records, 20 × 5 in flight"),
-    Headline("three replicas: failover after `kill -9`", "failover", "failover"),
-    Headline("Python: `send`", "clients", "blocking `send`, CPU"),
-    Headline("Python: `for record in consumer`", "clients", "`for record in consumer`, CPU"),
+    Headline(
+        "one node's limit: small batches to 100 partitions", "capacity", "12 batches in a request"
+    ),
+    Headline("1 KB records from Java producers, flat out", "keyed", "flat out"),
+    Headline("failover of three nodes after `kill -9`", "failover", "failover"),
     Headline("memory of an idle node", "start", "memory after the start"),
+    Headline("Python's `for record in consumer`", "clients", "`for record in consumer`, CPU"),
 )

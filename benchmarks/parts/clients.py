@@ -21,12 +21,12 @@ from tests.interop.kafka import ToolError
 
 Client = Callable[[Topic, int], Values]
 SENDING = {
-    "send": ("blocking `send`", 1),
-    "send_async": ("asyncio `send`", 1),
-    "send_many": ("`send_many`", 3),
+    "send": "blocking `send`",
+    "send_async": "asyncio `send`",
+    "send_many": "`send_many`",
 }
-READING = {"iterate": ("`for record in consumer`", 1.5)}
-"""The title and the target of each function of programs/client.py."""
+READING = {"iterate": "`for record in consumer`"}
+"""The title of each function of programs/client.py."""
 READ_RECORDS = 1_500_000
 
 
@@ -62,15 +62,13 @@ def _send(target: Target, client: Client, count: int) -> Values:
     return values
 
 
-def _compare(
-    run: Run, ours: Mapping[str, tuple[str, float]], sides: Mapping[str, Side], work: Work
-) -> None:
+def _compare(run: Run, ours: Mapping[str, str], sides: Mapping[str, Side], work: Work) -> None:
     """Two rows for each of our functions, all against the last side."""
     columns = {
         figure: {"Barnabas": function, "confluent-kafka": list(sides)[-1]}
-        for function, (title, target) in ours.items()
+        for function, title in ours.items()
         for figure in (
-            Figure(f"{title}, CPU", "records per CPU-second", "cpu", target=target),
+            Figure(f"{title}, CPU", "records per CPU-second", "cpu"),
             Figure(title, "records/s"),
         )
     }

@@ -163,11 +163,11 @@ def _compare(
         run.compare(figures, sides, Work(ROUND_MS, warm_up_seconds=patience))
 
 
-def _paced(title: str, p99_target: float | None = None) -> list[Figure]:
+def _paced(title: str) -> list[Figure]:
     return [
         Figure(f"{title}: CPU", "cores", "cores", lower_is_better=True),
         Figure(f"{title}: p50", "ms", "p50", lower_is_better=True),
-        Figure(f"{title}: p99", "ms", "p99", lower_is_better=True, target=p99_target),
+        Figure(f"{title}: p99", "ms", "p99", lower_is_better=True),
     ]
 
 
@@ -179,11 +179,11 @@ def _both_modes(ours: Target, kafka: Target) -> Contenders:
     }
 
 
-def _rates(compare: partial[None], rate: int, patience: float, flat_target: float | None) -> None:
+def _rates(compare: partial[None], rate: int, patience: float) -> None:
     """A fixed rate, which also warms the JVMs up, and then flat out."""
-    memory = Figure(f"{rate:,}/s: memory", "MB", "memory", lower_is_better=True, target=0.5)
-    compare([*_paced(f"{rate:,}/s", 1.5), memory], Load(rate), patience)
-    compare([Figure("flat out", "records/s", target=flat_target)], Load(FLAT_OUT))
+    memory = Figure(f"{rate:,}/s: memory", "MB", "memory", lower_is_better=True)
+    compare([*_paced(f"{rate:,}/s"), memory], Load(rate), patience)
+    compare([Figure("flat out", "records/s")], Load(FLAT_OUT))
 
 
 def measure(run: Run) -> None:
@@ -194,7 +194,7 @@ def measure(run: Run) -> None:
         running(make_node("kafka", run.folder)) as kafka,
         generator() as clients,
     ):
-        _rates(partial(_compare, run, clients, _both_modes(ours, kafka)), 10_000, 180, 0.8)
+        _rates(partial(_compare, run, clients, _both_modes(ours, kafka)), 10_000, 180)
         defaults = {"Barnabas": (ours, SYNCED), "Kafka": (kafka, PAGE_CACHE)}
         for rate in (2_500, 20_000, 40_000):
             _compare(run, clients, defaults, _paced(f"{rate:,}/s"), Load(rate))
@@ -234,5 +234,5 @@ def replicated(run: Run) -> None:
         generator() as clients,
     ):
         contenders = _both_modes(Target(*ours.nodes), Target(*kafka.nodes))
-        _rates(partial(_compare, run, clients, contenders), 2_000, 240, None)
+        _rates(partial(_compare, run, clients, contenders), 2_000, 240)
         _compare(run, clients, contenders, _paced("500/s"), Load(500), 60)

@@ -75,7 +75,7 @@ def measure(run: Run) -> None:
         debezium = next(jars.glob("debezium-connector-mysql-*.jar")).stem.rpartition("-")[2]
         run.result.conditions.peer += f", Debezium {debezium}"
         phases = ("snapshot", "one transaction", "a transaction for each row")
-        figures = [Figure(phase, UNIT, phase, target=1.0) for phase in phases]
+        figures = [Figure(phase, UNIT, phase) for phase in phases]
         run.compare(
             [*figures, Figure("memory", "MB", "memory", lower_is_better=True)],
             {

@@ -102,5 +102,5 @@ def compare(run: Run, node: Node, figure: Figure, records: int, processes: int) 
 def measure(run: Run) -> None:
     """A handler that waits, and one that computes."""
     with running(make_node("barnabas", run.folder)) as target:
-        compare(run, target.node, Figure("waiting, 1,000 keys", "records/s", target=100), 50_000, 0)
+        compare(run, target.node, Figure("waiting, 1,000 keys", "records/s"), 50_000, 0)
         compare(run, target.node, Figure("computing", "records/s"), 400, 2)

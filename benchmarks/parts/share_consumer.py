@@ -139,22 +139,16 @@ def measure(run: Run) -> None:
         with Producer(bootstrap_servers=target.address, batch_size=65_536) as producer:
             for _ in range(run.size(RECORDS)):
                 producer.send(TOPIC, VALUE)
-        loop = Figure("the loop, CPU", "records per CPU-second", "cpu", target=1)
-        handler = Figure("`process`, CPU", "records per CPU-second", "cpu", target=0.5)
-        peer = {"confluent-kafka": "confluent-kafka"}
         run.compare(
             [
                 Figure("accept", "records/s"),
                 Figure("accept, CPU", "records per CPU-second", "cpu"),
-                loop,
-                handler,
             ],
             {
                 name: Side(partial(_round, admin, target.address, it))
                 for name, it in CLIENTS.items()
             },
             Work(RECORDS),
-            {loop: {"Barnabas": "the loop"} | peer, handler: {"Barnabas": "`process`"} | peer},
         )
         with Producer(bootstrap_servers=target.address, batch_size=65_536) as producer:
             producer.send_many(TOPIC, [VALUE] * run.size(BACKLOG - RECORDS))

@@ -73,7 +73,7 @@ def measure(run: Run) -> None:
                 sides[name] = Side(one_round, target.compiler_seconds)
             title = f"partitions: {partitions}, consumers: {threads}"
             figures = [
-                Figure(title, "records/s", target=1),
+                Figure(title, "records/s"),
                 Figure(f"{title}, the node's CPU", "records per CPU-second", "cpu"),
             ]
             run.compare(figures, sides, Work(RECORDS, warm_up_seconds=120))

@@ -98,19 +98,15 @@ def measure(run: Run, records: int = 2_000_000) -> None:
         }
         run.compare(
             [
-                Figure(f"{records:,} records: time", "s", "seconds", True, target=3),
-                Figure(f"{records:,} records: peak memory", "MB", "memory", True, limit=500),
+                Figure(f"{records:,} records: time", "s", "seconds", True),
+                Figure(f"{records:,} records: peak memory", "MB", "memory", True),
             ],
             {name: Side(partial(_query, each, check)) for name, each in commands.items()},
             Work(1, warm_up_seconds=30),
         )
         peek = ["-m", "barnabas", "sql", PEEK.format(f'"{topic}"'), *ours[1:]]
         run.compare(
-            [
-                Figure(
-                    f"{records:,} records: `{PEEK.format('orders')}`", "s", "seconds", True, limit=1
-                )
-            ],
+            [Figure(f"{records:,} records: `{PEEK.format('orders')}`", "s", "seconds", True)],
             {"Barnabas": Side(partial(_query, peek, partial(_check_peek, path)))},
             Work(1, warm_up_seconds=5),
         )

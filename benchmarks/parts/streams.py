@@ -116,7 +116,7 @@ def measure(run: Run) -> None:
                 _side(run, target.address, "Java", job) as java,
             ):
                 figures = [
-                    Figure(TITLES[job], "records per CPU-second", "cpu", target=1.5),
+                    Figure(TITLES[job], "records per CPU-second", "cpu"),
                     Figure(f"{TITLES[job]}: memory", "MB", "memory", lower_is_better=True),
                 ]
                 work = Work(RECORDS, warm_up_seconds=120)

@@ -81,7 +81,7 @@ def idle(run: Run) -> None:
         size = f"{IDLE_TOPICS * partitions:,} partitions"
         run.compare(
             [
-                Figure(f"{size}: CPU of a node", "% of a core", "node", True, limit=3),
+                Figure(f"{size}: CPU of a node", "% of a core", "node", True),
                 Figure(f"{size}: CPU of all three", "% of a core", "all", lower_is_better=True),
                 Figure(f"{size}: memory of a node", "MB", "memory", lower_is_better=True),
             ],

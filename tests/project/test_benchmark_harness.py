@@ -14,7 +14,7 @@ from benchmarks.harness.rounds import Run, Side, Work
 from benchmarks.parts import HEADLINES, PARTS
 from tests.support.paths import REPOSITORY
 
-RATE = Figure("produce", "records/s", target=1.5)
+RATE = Figure("produce", "records/s")
 PART = pages.Part("node", "One node", "node:measure", 1, "Equal work.")
 
 
@@ -77,14 +77,6 @@ def test_a_win_needs_every_round_and_a_margin(ours, peer, value, tie) -> None:
     assert summary.ratio(peer, ours) == (pytest.approx(1 / value), tie)
 
 
-def test_an_inconclusive_ratio_counts_as_one_against_a_target() -> None:
-    assert not summary.meets(summary.Ratio(2, inconclusive=True), 1.5)
-    assert summary.meets(summary.Ratio(1.03, inconclusive=True), 1)
-    assert not summary.meets(summary.Ratio(0.8, inconclusive=True), 1)
-    assert summary.meets(summary.Ratio(2.9, inconclusive=False), 3, lower_is_better=True)
-    assert not summary.meets(summary.Ratio(3.1, inconclusive=False), 3, lower_is_better=True)
-
-
 def test_sides_warm_up_and_then_take_turns() -> None:
     stage = Stage()
     sides = {
@@ -140,7 +132,7 @@ def test_pages_show_what_was_stored_and_nothing_else(tmp_path: Path) -> None:
     page = pages.results_page([PART, PART._replace(name="sql", title="SQL")], stored)
     assert (
         "| produce, records/s | 500 (400–612) | 2,000 (900–2,100) | 1,000 † (1,000–1,000) "
-        "| 0.500, worse | 2.00, inconclusive | ≥ 1.5: missed |"
+        "| 0.500, worse | 2.00, inconclusive |"
     ) in page
     assert "2030-01-02, 3 rounds: Barnabas 1.0 with compiled kernels; Kafka 9. 2 cores." in page
     assert page.endswith("## Not measured\n\n- SQL: `make bench ARGS=sql`\n")
@@ -158,3 +150,8 @@ def test_the_committed_pages_are_those_of_the_committed_results() -> None:
     drawn = (REPOSITORY / "benchmarks" / "latency.svg").read_text("utf-8")
     assert drawn == plot.latency_plot(stored["keyed"].rows)
     assert readme == pages.with_table(readme, pages.headline_table(HEADLINES, stored))
+
+
+def test_no_broken_run_is_published() -> None:
+    stored = results.load(results.STORED)
+    assert [name for name, each in stored.items() if each.failed or not each.finished] == []
