@@ -39,7 +39,7 @@ SHIPPED := -m "not (interop or soak)" tests/records tests/client/producer tests/
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format docs interop interop-setup record bench soak demo dist lock clean
+.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format reference docs interop interop-setup record bench soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -50,7 +50,7 @@ run: kernels ## Start a node on localhost:9092 with its data in ./data (DATA=…
 cluster: kernels ## Start three nodes on this machine (ARGS=…)
 	@exec $(BIN)/barnabas cluster up --nodes 3 $(ARGS)
 
-test: $(VENV)/.dev ## The quick tests, in about five minutes (PART=streams: one part; ARGS=… goes to pytest)
+test: $(VENV)/.dev ## The quick tests, in five to ten minutes (PART=streams: one part; ARGS=… goes to pytest)
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
 test-rest: interop-setup ## What `make test` leaves out: slow tests, and those with outside programs
@@ -76,6 +76,9 @@ check: $(VENV)/.dev ## Formatting, lint, strict types, directions of import, tid
 format: $(VENV)/.dev ## Format the sources and mend what ruff can mend
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+
+reference: $(VENV)/.dev ## Write docs/reference from the docstrings, commands and connectors' settings
+	$(BIN)/python -m tools.manual.reference
 
 docs: $(VENV)/.docs ## Build the manual into build/manual; a broken link fails it
 	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build
@@ -154,7 +157,6 @@ $(VENV)/.dev: requirements/dev.txt $(VENV)/.run
 	@$(PIP) install --require-hashes -r requirements/dev.txt
 	@touch $@
 
-# The reference imports every public module, and so needs the optional libraries too.
 $(VENV)/.docs: requirements/docs.txt $(VENV)/.dev
 	@echo "Installing what builds the manual"
 	@$(PIP) install --require-hashes -r $<

@@ -21,7 +21,9 @@ def test_what_a_page_says_can_be_typed(page: str) -> None:
 def test_the_index_leads_to_every_page_and_example() -> None:
     index = (DOCS / "index.md").read_text()
     examples = [f"../examples/{page.parent.name}/" for page in DOCS.glob("../examples/*/README.md")]
-    pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")} - {"index.md"}
+    pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
+    # reference/api.md leads to the modules' pages.
+    pages = {page for page in pages if not page.startswith(("index.md", "reference/api/"))}
     assert examples
     assert [name for name in (*pages, *examples) if f"]({name}" not in index] == []
     links = re.findall(r"\]\(([^)#]+)", index)

@@ -1,4 +1,4 @@
-"""The generated reference is complete, and pages mean the same in the site as in the repository.
+"""The generated reference is complete and current, and pages mean the same in the site as in the repository.
 
 `make docs` checks the links.
 """
@@ -6,13 +6,15 @@
 import functools
 import json
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 from barnabas.cli.main import cli
 from barnabas.connect.plugins import Plugins
 from tests.project.public_api import commands as commands_of
 from tests.project.public_api import documented_imports, python_api
-from tools.manual import api, commands, connectors, repository
+from tools.manual import api, commands, connectors, reference, repository
 from tools.manual.markdown_text import Anchors, escaped, for_mkdocs
 
 RELEASED = json.loads(Path(__file__).with_name("public_api.json").read_text())
@@ -21,6 +23,18 @@ RELEASED = json.loads(Path(__file__).with_name("public_api.json").read_text())
 @functools.cache
 def api_pages() -> dict[str, str]:
     return {module: api.page(module) for module in api.MODULES}
+
+
+def test_the_committed_reference_is_current(tmp_path: Path) -> None:
+    """In a process of its own, since other tests add plugins and commands to this one."""
+    program = "import sys, pathlib, tools.manual.reference as r; r.FOLDER = pathlib.Path(sys.argv[1]); r.main()"
+    subprocess.run([sys.executable, "-c", program, tmp_path], cwd=repository.ROOT, check=True)
+    made, committed = (
+        {page.relative_to(folder).as_posix(): page.read_bytes() for page in folder.rglob("*.md")}
+        for folder in (tmp_path, reference.FOLDER)
+    )
+    stale = sorted(name for name in {*made, *committed} if made.get(name) != committed.get(name))
+    assert stale == [], "run `make reference`"
 
 
 def test_the_reference_has_every_public_name_and_method() -> None:

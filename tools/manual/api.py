@@ -92,9 +92,12 @@ def _anchor(module: str, name: str) -> str:
 
 
 def overview() -> str:
-    """The table of the modules."""
+    """The page that lists the modules."""
     rows = ((f"[`{module}`](api/{module}.md)", text) for module, text in MODULES.items())
-    return blocks([table(("Module", "Content"), rows)])
+    about = (
+        "Signatures, arguments, errors and examples of every public name, as `help()` shows them."
+    )
+    return blocks(["# Python API", about, table(("Module", "Content"), rows)])
 
 
 def page(module: str) -> str:

@@ -15,13 +15,17 @@ from barnabas.cli.main import cli
 from tools.manual.markdown_text import CODE_SPAN, anchor, blocks, escaped, fenced, table
 
 OPTIONS = ("Option", "Effect")
+OPENING = """# Commands
+
+Every command and option of `barnabas`, as `barnabas COMMAND --help` shows them.
+[The command line](../command-line.md) explains connecting, formats and positions."""
 
 
 def page() -> str:
     """Every command with its options and examples. The options for connecting are listed once."""
     root = click.Context(cli, info_name="barnabas")
     connecting = _options(click.Context(click.command()(bootstrap_option(lambda: None))))
-    parts = [_subcommands(root), table(OPTIONS, _options(root))]
+    parts = [OPENING, _subcommands(root), table(OPTIONS, _options(root))]
     parts += ["## Options for connecting", table(OPTIONS, connecting)]
     codes = ((str(code.value), _prose(text)) for code, text in MEANINGS.items())
     parts += ["## Exit codes", table(("Code", "Meaning"), codes)]

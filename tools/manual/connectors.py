@@ -10,6 +10,10 @@ from barnabas.connect.config import REQUIRED, Setting, as_text
 from barnabas.connect.plugin import Plugin
 from tools.manual.markdown_text import blocks, escaped, table
 
+OPENING = """# Connector settings
+
+The settings of every connector, converter, transform and predicate that comes with
+[Connect](../connect.md), as `barnabas connect plugins NAME --local` shows them."""
 KINDS = {
     "source": "Sources",
     "sink": "Sinks",
@@ -22,7 +26,7 @@ KINDS = {
 def page() -> str:
     """Every plugin with its names and settings. `X$Key` and `X$Value` share a section."""
     plugins = [*connectors.BUILT_IN, *converters.BUILT_IN, *transforms.BUILT_IN]
-    parts = []
+    parts = [OPENING]
     for kind, title in KINDS.items():
         sections: dict[str, list[Plugin]] = {}
         for plugin in plugins:

@@ -7,20 +7,12 @@ import re
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.exceptions import PluginError
 from mkdocs.plugins import event_priority
 from mkdocs.structure.files import File, Files, InclusionLevel
 
-from tools.manual import api, commands, connectors, repository
+from tools.manual import repository
 from tools.manual.markdown_text import Anchors, for_mkdocs
 
-#: In a page of docs/reference/, the generated text replaces this line and all that follows it.
-MARKER = "<!-- `make docs` generates the rest of this page. -->"
-GENERATED = {
-    "reference/api.md": api.overview,
-    "reference/commands.md": commands.page,
-    "reference/connectors.md": connectors.page,
-}
 #: Browsers refuse to load a worker from file://, but run one from a blob. Without a polyfill that
 #: has "iframe-worker" in its name, Material loads its own from a CDN.
 POLYFILL = "assets/iframe-worker.js"
@@ -40,19 +32,12 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
-    """Add the reference, and the files outside docs/ that a page links to."""
+    """Add the files outside docs/ that a page links to."""
     waiting = []
     for file in files.documentation_pages():
-        text = file.content_string
-        if file.src_uri in GENERATED:
-            if MARKER not in text:
-                raise PluginError(f"docs/{file.src_uri} needs the line {MARKER}")
-            text = text.partition(MARKER)[0] + GENERATED[file.src_uri]()
-        linked = repository.relinked(text, f"docs/{file.src_uri}")
+        linked = repository.relinked(file.content_string, f"docs/{file.src_uri}")
         file.content_string = linked.text
         waiting += linked.outside
-    for module in api.MODULES:
-        files.append(File.generated(config, f"reference/api/{module}.md", content=api.page(module)))
     while waiting:
         path = waiting.pop()
         place = repository.place_of(path)
