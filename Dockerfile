@@ -17,7 +17,7 @@ RUN python -m venv /opt/barnabas \
  && python -m venv --without-pip /opt/build \
  && /opt/barnabas/bin/pip install --require-hashes -r requirements/image.txt \
  && /opt/barnabas/bin/pip --python /opt/build install --no-compile --require-hashes -r requirements/run.txt
-COPY pyproject.toml hatch_build.py README.md LICENSE ./
+COPY pyproject.toml hatch_build.py hatch_metadata.py README.md LICENSE ./
 COPY src src
 RUN BARNABAS_KERNELS=$KERNELS /opt/build/bin/hatchling build --target wheel \
  && /opt/barnabas/bin/pip install --compile --no-deps dist/*.whl \

@@ -44,6 +44,7 @@ nav:
   - Start:
       - Contents: index.md
       - Overview: repository/README.md
+      - Installing: install.md
       - Tutorial: tutorial.md
       - Guarantees: guarantees.md
       - Which package to import: guides/packages.md

@@ -48,7 +48,8 @@ def run(*command: str | Path, cwd: Path, **variables: str) -> str:
 def build_archive(target: Path) -> Path:
     """Build the source archive into the new folder `target`."""
     target.mkdir()
-    run(*BUILD, "--sdist", "--outdir", target, cwd=REPOSITORY)
+    address = os.environ.get("BARNABAS_REPOSITORY", "")
+    run(*BUILD, "--sdist", "--outdir", target, cwd=REPOSITORY, BARNABAS_REPOSITORY=address)
     (archive,) = target.iterdir()
     return archive
 
@@ -119,6 +120,10 @@ def release(dist: Path) -> None:
         for artifact in artifacts:
             shutil.copy(artifact, dist)
     print(f"All three work, and are in {dist}")
+    if not os.environ.get("BARNABAS_REPOSITORY"):
+        print(
+            "For PyPI, set BARNABAS_REPOSITORY=https://HOST/OWNER/NAME, or its page has no links."
+        )
 
 
 def main() -> None:

@@ -23,6 +23,8 @@ jobs:
         with:
           python-version: "3.11"
       - run: make dist
+        env:
+          BARNABAS_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: ls "dist/barnabas-${GITHUB_REF_NAME#v}.tar.gz"

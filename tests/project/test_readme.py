@@ -1,4 +1,4 @@
-"""The README, line by line and in order, with only what it installs: in a clone, and from a wheel."""
+"""The README, line by line and in order, with only what it installs: in a clone, and as on PyPI."""
 
 import os
 import re
@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+import zipfile
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -24,10 +25,12 @@ SECONDS = 600
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(3 * SECONDS)]
 
 
-def steps():
+def steps(page):
     """Each command with the output that the page shows, and each program."""
-    for kind, block in re.findall(r"```(console|python)\n(.*?)```", README, re.DOTALL):
-        if kind == "python":
+    for kind, block in re.findall(r"```(console|python)\n(.*?)```", page, re.DOTALL):
+        if "def test_" in block:
+            yield f"printf %s {shlex.quote(block)} > test_greetings.py", ""
+        elif kind == "python":
             yield f"python -c {shlex.quote(block)}", ""
         else:
             for command, output in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", block, re.MULTILINE):
@@ -74,25 +77,24 @@ class Reader:
             with pytest.raises(subprocess.TimeoutExpired):
                 process.wait(0.2)
 
-    def follow(self, replaced):
+    def follow(self, page):
         printed = []
-        for step, output in steps():
-            line = replaced.get(step, step)
-            if line.startswith("source "):
-                self.before = f"{line}; "
-            elif line == "make run":
+        for line, output in steps(page):
+            if line == "make run":
                 self.start(f'make run PYTHON={sys.executable} ARGS="--port {self.port}"', self.port)
-            elif line in ("barnabas console", ".venv/bin/barnabas start"):
+                self.before = re.search(r"`(source .*?)`", page)[1] + "; "
+            elif line in ("barnabas console", "barnabas start"):
                 port = self.port if "start" in line else free_port()
                 self.start(f"{line} --port {port}", port)
             elif "KafkaStreams" in line:
                 self.start(line)
-            elif line not in ("make cluster", "make test"):  # the other ways to begin
+            elif not line.startswith(("git clone", "make test")):
                 done = self.run(line)
                 assert done.returncode == 0, f"{line}\n{done.stderr}"
                 assert not output or done.stdout == output
                 printed.append(done.stdout)
         assert any("hello from Python" in each for each in printed)
+        assert any(" 1 passed" in each for each in printed)
         assert any(re.search(r"NZ\W+12.5", each) for each in printed)
         assert self.run("barnabas consume lines --from beginning --max 2").stdout.count("\n") == 2
         eventually(lambda: "greetings" in self.run("barnabas groups lag readers").stdout)
@@ -113,8 +115,7 @@ def test_in_a_clone_and_then_the_tutorial(clone):
         shutil.copytree(build, clone / build.relative_to(REPOSITORY))
     with ExitStack() as stack:
         reader = Reader(clone, stack)
-        reader.follow({})
-        assert not reader.run("pip install pytest").returncode
+        reader.follow(README)
 
         def type_in(line):
             done = reader.run(f"{line} 2>&1")
@@ -127,8 +128,8 @@ def test_in_a_clone_and_then_the_tutorial(clone):
         )
 
 
-def test_from_a_wheel(clone, tmp_path):
-    """The portable one; `make test-newest` installs a compiled one."""
+def test_the_page_on_pypi(clone, tmp_path):
+    """With the portable wheel; `make test-newest` installs a compiled one."""
     run(
         [
             "env",
@@ -144,13 +145,18 @@ def test_from_a_wheel(clone, tmp_path):
         ]
     )
     shutil.rmtree(clone)
+    (wheel,) = tmp_path.glob("*.whl")
+    with zipfile.ZipFile(wheel) as opened:
+        (metadata,) = (name for name in opened.namelist() if name.endswith("/METADATA"))
+        page = opened.read(metadata).decode()
+    assert "$ pip install barnabas\n" in page
     with ExitStack() as stack:
         reader = Reader(tmp_path, stack)
-        assert not reader.run(
-            f"{sys.executable} -m venv .venv; .venv/bin/pip install *.whl"
-        ).returncode
-        refused = reader.run(".venv/bin/barnabas console").stderr
-        install = re.search(r"pip install '.+?\.whl\[\w+\]'", refused.replace("\n", " "))[0]
-        reader.follow(
-            {"make run": ".venv/bin/barnabas start", "pip install -e '.[console]'": install}
-        )
+        assert not reader.run(f"{sys.executable} -m venv .venv").returncode
+        reader.before = "source .venv/bin/activate; "
+        # The wheel stands in for the index, which may have another project of this name.
+        assert not reader.run(f"pip install {wheel}").returncode
+        refused = reader.run("barnabas console").stderr
+        advice = re.search(r"pip install '.+?\.whl\[\w+\]'", refused.replace("\n", " "))[0]
+        page = page.replace("$ pip install barnabas\n", "")
+        reader.follow(page.replace("pip install 'barnabas[console]'", advice))

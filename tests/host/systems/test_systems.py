@@ -78,7 +78,7 @@ def readme_steps():
             yield "python", block, ""
         else:
             for line, output in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", block, re.MULTILINE):
-                yield "shell", line.replace(".venv/bin/", ""), output
+                yield "shell", line, output
 
 
 def test_the_steps_of_the_readme(terminal):
@@ -98,7 +98,7 @@ def test_the_steps_of_the_readme(terminal):
             (terminal.folder / words[-1]).write_text(words[1].replace("\\n", "\n"))
         elif words == ["barnabas", "console"]:
             running.append(terminal.start("-m", *words, f"--port={console_port}"))
-        elif "barnabas" in words:
+        elif "barnabas" in words and words[0] != "git":
             stdin = f"{words[1]}\n".encode() if words[0] == "echo" else b""
             output = terminal.barnabas(*words[words.index("barnabas") + 1 :], stdin=stdin)
             assert shown in output
