@@ -19,7 +19,7 @@ HOME = REPOSITORY / ".cache" / "helm"
 NAME = "shop-barnabas"
 DOMAIN = "kafka.svc.cluster.local"
 REQUIRED = {
-    "image": "registry.example.com/barnabas:0.2.0",
+    "image": "registry.example.com/barnabas:0.3.0",
     "clusterId": "-W28NQwvT7aR3qdl_Mw-0Q",  # looks like an option
     "adminSecret": "admin",
     "tls": {"issuer": "private-ca"},
