@@ -6,7 +6,10 @@ from typing import Final, NamedTuple
 
 
 class Principal(NamedTuple):
-    """A type and a name, written `User:alice`, and whether the login was by a delegation token."""
+    """An authenticated identity, written as `User:alice`.
+
+    `token_authenticated` is true if it logged in with a delegation token.
+    """
 
     type: str
     name: str

@@ -1,7 +1,8 @@
-"""Decides by ACLs, with the rules of Kafka's StandardAuthorizer (KIP-801).
+"""Authorizes operations by ACLs, with the rules of Kafka's StandardAuthorizer (KIP-801).
 
-A super user may do everything. For anyone else a matching deny wins over any allow, and without a
-matching allow the answer is no.
+A super user may do everything. For any other principal, a matching deny ACL wins over any allow
+ACL, and without a matching allow ACL the operation is denied. If a resource has no ACLs at all,
+`allow.everyone.if.no.acl.found` decides.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from barnabas.security.acls import WILDCARD, Acl, PatternType, Permission, addre
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.authorization.principal import Principal
 
-#: An allow of one of the values also allows the key.
+#: For each operation, the other operations whose allow ACLs imply it.
 _IMPLIED_BY: Final = {
     Operation.DESCRIBE: (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER),
     Operation.DESCRIBE_CONFIGS: (Operation.ALTER_CONFIGS,),
@@ -26,7 +27,7 @@ CACHED_NAME_LENGTH: Final = 249
 
 
 class StandardAuthorizer:
-    """`Authorizer` over the ACLs of the metadata. Until `load` only super users may act."""
+    """An `Authorizer` that uses the metadata's ACLs. Until `load`, only super users may act."""
 
     def __init__(self, super_users: Iterable[str], *, allow_if_no_acl: bool) -> None:
         self._super_users = frozenset(super_users)
@@ -36,7 +37,7 @@ class StandardAuthorizer:
         self._decisions: dict[tuple[Principal, str, int, int, str], bool] = {}
 
     def load(self, acls: Collection[Acl]) -> None:
-        """Decide by these entries from now on."""
+        """Replace the ACLs, and clear the cached decisions."""
         self._acls, self._index = acls, None
         self._decisions.clear()
 
@@ -64,7 +65,8 @@ class StandardAuthorizer:
     ) -> bool:
         """Whether there is any resource of the type to which the principal may do `operation`."""
         if self.authorize(principal, host, operation, resource_type, "hardcode"):
-            return True  # Kafka's probe, which covers super users and resources without ACLs
+            # Kafka tries this arbitrary name too. It covers super users and resources without ACLs.
+            return True
         if self._acls is None:
             return False
         by_principal, hosts = self._indexed().by_principal, self._indexed().hosts_of(host)
@@ -105,7 +107,8 @@ class StandardAuthorizer:
                     return False
         if found:
             return allowed
-        # A token or its secret is a login as its owner, which would defeat every other ACL.
+        # Users and tokens are never open by default. Creating a token for another user, or reading
+        # its secret, allows a login as that user, which would defeat every other ACL.
         impersonates = kind in (ResourceType.USER, ResourceType.DELEGATION_TOKEN)
         return self._allow_if_no_acl and not impersonates
 
@@ -116,13 +119,13 @@ class StandardAuthorizer:
 
 
 class _Index:
-    """Entries by resource pattern and principal, so that a decision does not depend on their number."""
+    """Indexes ACLs by resource pattern and principal, so that a decision need not scan them all."""
 
     def __init__(self, acls: Iterable[Acl]) -> None:
         self._patterns: dict[tuple[int, int, str], dict[str, list[Acl]]] = {}
         self._prefix_lengths: set[int] = set()
         self.by_principal: dict[str, list[Acl]] = {}
-        #: The hosts that are CIDR ranges, as they are written, by range.
+        #: Maps each CIDR range in the ACLs to the host strings that denote it.
         self._ranges: dict[IPv4Network | IPv6Network, set[str]] = {}
         for stored in acls:
             acl = stored
@@ -139,23 +142,23 @@ class _Index:
         self._range_sizes = {(type(each), each.prefixlen) for each in self._ranges}
 
     def hosts_of(self, client: str) -> set[str]:
-        """Every host of an entry that covers a client's address."""
+        """The host strings with which an ACL matches a client's address."""
         client = _canonical(client)
         hosts = {client, WILDCARD}
         for kind, prefix in self._range_sizes:
-            with suppress(ValueError):  # an address of the other family
+            with suppress(ValueError):  # the range is of the other IP version
                 hosts.update(self._ranges.get(kind((client, prefix), strict=False), ()))
         return hosts
 
     def of(self, kind: int, name: str) -> Iterator[dict[str, list[Acl]]]:
-        """The entries of each pattern that covers a resource."""
+        """For each resource pattern that matches a resource, its ACLs by principal."""
         keys = [(kind, PatternType.LITERAL, name), (kind, PatternType.LITERAL, WILDCARD)]
         keys += [(kind, PatternType.PREFIXED, name[:n]) for n in self._prefix_lengths]
         return (self._patterns[key] for key in keys if key in self._patterns)
 
 
 def _shadows(deny: Acl, allow: Acl) -> bool:
-    """Whether a deny covers every resource that an allow does."""
+    """Whether a deny ACL covers every resource that an allow ACL covers."""
     if deny.pattern_type == PatternType.LITERAL:
         same = (
             allow.pattern_type == PatternType.LITERAL and allow.resource_name == deny.resource_name
@@ -165,9 +168,10 @@ def _shadows(deny: Acl, allow: Acl) -> bool:
 
 
 def _canonical(host: str) -> str:
-    """One spelling of an IPv6 address: Java writes 0:0:0:0:0:0:0:1 for ::1.
+    """The canonical spelling of an IPv6 address. Java, for example, writes ::1 as 0:0:0:0:0:0:0:1.
 
-    A mapped address such as ::ffff:10.0.0.1 is the IPv4 address that it holds.
+    An IPv4-mapped address such as ::ffff:10.0.0.1 becomes its IPv4 address. Any other host is
+    returned unchanged.
     """
     if ":" not in host:
         return host

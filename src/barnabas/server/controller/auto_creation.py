@@ -1,5 +1,8 @@
-"""Topics that are made because a client asked for them (`auto.create.topics.enable`), or for a
-coordinator. Kafka sends that client away meanwhile; `barnabas.auto.create.wait.ms` lets it wait."""
+"""Creates topics automatically, for a client (`auto.create.topics.enable`) or a coordinator.
+
+Kafka responds with an error while the topic is being created, and the client retries. With
+`barnabas.auto.create.wait.ms`, the client's request waits for the topic instead.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +30,15 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: Pending creations of all clients. Clients that do not wait can outrun the controller.
+#: The most creations that may be pending for all clients together. Clients that do not wait could
+#: otherwise ask faster than the controller can create.
 UNDER_WAY_MAX: Final = MAX_RECORDS_PER_USER_OPERATION
 
-#: Log lines about failed creations per interval. The next line counts the suppressed ones.
+#: At most `LINES` failed creations are logged in `LINES_MS`. The rest are counted in a later line.
 LINES: Final = 10
 LINES_MS: Final = 10_000
 
-#: How long `failure` reports a refusal, and for how many topics.
+#: `failure` remembers why a creation failed for `FAILURE_MS`, for at most `FAILURES_MAX` topics.
 FAILURE_MS: Final = 30_000
 FAILURES_MAX: Final = 1_000
 REASON_LENGTH: Final = 500
@@ -43,8 +47,11 @@ _EXISTS: Final = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
 class RecentFailures:
-    """Logs failed topic creations. Clients choose the names and retry often, so there is at most
-    one line per request, and a rate limit."""
+    """Logs failed topic creations.
+
+    Clients choose the names and retry often, so a request gets at most one line, and the lines are
+    rate-limited.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -53,12 +60,12 @@ class RecentFailures:
         self._suppressed = 0
 
     def report(self, count: int, name: str, reason: str | None) -> None:
-        """A request failed to create `count` topics, of which `name` is the first."""
+        """Log that a request failed to create `count` topics, of which `name` is the first."""
         now_ms = self._clock.monotonic_ms()
         if now_ms - self._since_ms >= LINES_MS:
             self._since_ms, self._lines = now_ms, LINES
             if self._suppressed:
-                log.warning("topics that can't be created and have no line: %d", self._suppressed)
+                log.warning("failed topic creations that were not logged: %d", self._suppressed)
                 self._suppressed = 0
         if not self._lines:
             self._suppressed += count
@@ -69,7 +76,7 @@ class RecentFailures:
 
 
 class AutoCreation:
-    """Makes topics, each once however many ask for it."""
+    """Creates topics on demand. Concurrent requests for the same topic share one creation."""
 
     def __init__(
         self, node: NodeContext, settings: ControllerSettings, channel: ControllerChannel
@@ -82,13 +89,16 @@ class AutoCreation:
         self._failures: dict[str, tuple[int, str]] = {}
 
     async def create(self, names: Sequence[str], request: Request) -> None:
-        """Create topics, charged to the client's quota. Returns when they exist or are refused, or
-        when the wait ends; creation then continues in the background."""
+        """Create topics for a client, and charge them to its quota.
+
+        Returns when the topics exist or are refused, or after `barnabas.auto.create.wait.ms`. In
+        the last case the creation continues in the background.
+        """
         config = self._node.config
         if len(names) > UNDER_WAY_MAX:
             self._refusals.report(len(names), names[0], "they are too many at once")
             return
-        # As in Kafka, a broker's own settings count where it has any; else the controller's.
+        # As in Kafka, use this broker's settings if they are set. -1 selects the controller's.
         partitions, factor = (
             config.get_int(name) if config.is_set(name) else -1
             for name in ("num.partitions", "default.replication.factor")
@@ -97,8 +107,10 @@ class AutoCreation:
             await self._wait(names)
 
     def start(self, topics: Sequence[CreatableTopic], request: Request) -> bool:
-        """Create topics in the background, for a client that may create them. Returns False if
-        too many are pending."""
+        """Start creating topics in the background. Returns False if too many are pending.
+
+        The caller must have checked that the client may create them.
+        """
         node, loop = self._node, asyncio.get_running_loop()
         wanted = [topic for topic in topics if topic.name not in self._under_way]
         if len(wanted) + len(self._under_way) > UNDER_WAY_MAX and wanted:

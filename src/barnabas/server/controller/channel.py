@@ -1,4 +1,4 @@
-"""The way from a node to the active controller, whether that is this process or another."""
+"""`ControllerChannel`: sends requests to the active controller, in this process or another."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ TIMEOUT_MS: Final = 60_000
 
 
 class ControllerChannel:
-    """Sends typed requests to the active controller, and again while there is none.
+    """Sends typed requests to the active controller, and retries them while there is none.
 
-    Each API has a connection of its own, so that a heartbeat never waits behind a forwarded request.
-    `local` answers a request when this node is the active controller.
+    Each API has a separate connection, so that a heartbeat never waits behind a forwarded request.
+    `local` handles a request when this node is the active controller.
     """
 
     def __init__(
@@ -44,17 +44,18 @@ class ControllerChannel:
         self._failing = False
         #: Bytes of the requests that are being forwarded.
         self.forwarding_bytes = 0
-        #: Fired when another node, or none, has become the active controller.
+        #: Fires when the active controller changes, or when there is none any more.
         self.changed = Signal(self._clock)
         store.on_controller_change(self._controller_changed)
 
     async def send(
         self, request: Message, response: type[Response], *, timeout_ms: int | None = TIMEOUT_MS
     ) -> Response:
-        """The active controller's response; the caller looks at its error codes.
+        """Send a request to the active controller, and return its response.
 
-        A request may be carried out twice if a response is lost. Raises KafkaError:
-        REQUEST_TIMED_OUT after `timeout_ms` (None: never), UNSUPPORTED_VERSION.
+        The caller must check the response's error codes. A request may be carried out twice if a
+        response is lost. Raises `KafkaError`: UNSUPPORTED_VERSION, or REQUEST_TIMED_OUT after
+        `timeout_ms`. With `timeout_ms=None` it retries for ever.
         """
 
         async def attempt() -> Response | None:
@@ -95,7 +96,10 @@ class ControllerChannel:
         )
 
     async def send_remote(self, request: Message, response: type[Response]) -> Response | None:
-        """One attempt at another node; None if no controller is known or it does not answer."""
+        """Send a request once to the controller on another node.
+
+        Returns None if no controller is known, or if it does not respond.
+        """
 
         endpoint = self._store.controller.endpoint
         if endpoint is None or self._closed:
@@ -119,7 +123,7 @@ class ControllerChannel:
         return self._store.active or (self._store.controller.node_id >= 0 and not self._failing)
 
     def close(self) -> None:
-        """Close all connections for good."""
+        """Close all connections, and open no new ones."""
         self._closed = True
         self._disconnect()
 

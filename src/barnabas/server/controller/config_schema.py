@@ -1,4 +1,4 @@
-"""What the controller asks of the config definitions (`metadata.controller.decision.ConfigSchema`)."""
+"""Implements `metadata.controller.decision.ConfigSchema` with this node's config definitions."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from barnabas.wire.messages.create_topics_response import CreatableTopicConfigs
 
 
 class NodeConfigSchema:
-    """Definitions and defaults as this node has them; `config` gives the current ones."""
+    """The config definitions and defaults of this node. `config` returns its current config."""
 
     def __init__(self, config: Callable[[], BrokerConfig]) -> None:
         self._config = config
@@ -32,7 +32,7 @@ class NodeConfigSchema:
             topics.validate_topic_configs(config, new, old)
             _check_registry_extra(config, new, old)
         elif resource_type == BROKER and resource_name not in ("", str(config.node_id)):
-            validate_single_values(new, per_broker=True)  # that broker has checked the rest
+            validate_single_values(new, per_broker=True)  # that broker has checked the combinations
         elif resource_type == BROKER:
             changed = validate_broker_configs(config, new, per_broker=bool(resource_name))
             _check_stores(config, changed, new)
@@ -42,12 +42,12 @@ class NodeConfigSchema:
             validate_client_metrics_configs(resource_name, new)
 
     def is_list(self, resource_type: int, name: str) -> bool:
-        """Whether APPEND and SUBTRACT apply."""
+        """Whether a config is a list, so that APPEND and SUBTRACT apply to it."""
         key = key_of(resource_type, name)
         return key is not None and key.type == "list"
 
     def default(self, resource_type: int, name: str) -> str | None:
-        """The value without any dynamic config: what is in the file, else Kafka's default."""
+        """A config's value without dynamic configs: that of the config file, or Kafka's default."""
         static = self._config().static
         names = [name]
         if resource_type == TOPIC:
@@ -58,7 +58,7 @@ class NodeConfigSchema:
         return self.built_in(resource_type, name)
 
     def built_in(self, resource_type: int, name: str) -> str | None:
-        """Kafka's default, whatever the file says."""
+        """Kafka's default for a config, ignoring the config file."""
         key = key_of(resource_type, name)
         return None if key is None else key.default
 
@@ -68,9 +68,10 @@ class NodeConfigSchema:
         node: Mapping[str, str],
         cluster: Mapping[str, str],
     ) -> list[CreatableTopicConfigs]:
-        """Effective configs of a topic, sorted by name.
+        """The effective configs of a topic, sorted by name.
 
-        The topics of one request mostly have the same, and to work them out takes a millisecond.
+        The last result is cached. Computing it takes a millisecond, and the topics of one request
+        mostly have the same configs.
         """
         static = self._config()
         asked = (static, dict(topic), dict(node), dict(cluster))
@@ -104,7 +105,7 @@ def _check_registry_extra(
 
 
 def _check_stores(config: BrokerConfig, changed: BrokerConfig, configs: Mapping[str, str]) -> None:
-    """Refuse a key store that the listener would not take, rather than fail at the next start."""
+    """Refuse a key store that the listener could not use, so that the next start does not fail."""
     if any(".ssl." in name for name in configs):
         from barnabas.server.security.listener_security import checked_stores
 
@@ -112,7 +113,7 @@ def _check_stores(config: BrokerConfig, changed: BrokerConfig, configs: Mapping[
             for endpoint in changed.listeners:
                 if changed.protocols[endpoint.name].endswith("SSL"):
                     old = None
-                    with suppress(SecurityConfigError):  # gone, or the listener is new
+                    with suppress(SecurityConfigError):  # the old store may be gone
                         if config.protocols.get(endpoint.name, "").endswith("SSL"):
                             old = checked_stores(config, endpoint.name, None)
                     checked_stores(changed, endpoint.name, old)

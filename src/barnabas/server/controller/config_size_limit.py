@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 class ConfigSizeLimit:
-    """Asked before a change of metadata is appended. Replay does not ask, so a log always loads."""
+    """Checks each metadata change against the limit, before the change is appended.
+
+    Replay is not checked, so an existing metadata log always loads.
+    """
 
     def __init__(self, config: BrokerConfig, clock: Clock) -> None:
         limit = config.get_int(CONFIGS_BYTES)
@@ -29,7 +32,10 @@ class ConfigSizeLimit:
         )
 
     def admit(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Raises `KafkaError` THROTTLING_QUOTA_EXCEEDED if they grow, and beyond the limit."""
+        """Refuse a change that makes the configs and quotas grow beyond the limit.
+
+        Raises `KafkaError` THROTTLING_QUOTA_EXCEEDED.
+        """
         self._allowance.total = before = _weight(old)
         if not self._allowance.fits(_weight(new) - before, 0, known=True):
             self._allowance.note_refusal()

@@ -1,7 +1,33 @@
-"""The controller role: requests from brokers, and periodic work.
+"""The controller role: handles the requests of brokers, and does the periodic work.
 
-The decisions are in `server/metadata/controller/`. This is their shell: heartbeat sessions, timers and
-probes. Every node has one; it acts only while its store is active.
+The decisions are in `server/metadata/controller/`. This module runs them, and keeps the heartbeat
+sessions and timers that they need. Every node has a `Controller`, but it acts only while the node's
+metadata store is the active controller.
+
+A broker's state is in its registration (`fenced`, `in_controlled_shutdown`), and changes as
+follows:
+
+| state       | event                                             | next state               |
+|-------------|---------------------------------------------------|--------------------------|
+| any         | a new process registers                           | fenced, in a new epoch   |
+| fenced      | it has applied its registration and asks to serve | unfenced                 |
+| not fenced  | its session expires, or its port refuses          | fenced                   |
+| not fenced  | its session with ZooKeeper ends                   | fenced                   |
+| unfenced    | it asks to stop, and leads partitions             | in controlled shutdown   |
+| unfenced    | it asks to stop, and leads nothing                | fenced, and it may stop  |
+| in shutdown | all active brokers have seen its leaderships move | fenced, and it may stop  |
+
+A new process cannot register while the former one has a valid session.
+
+Sessions are kept only in memory. A new active controller gives each unfenced broker a fresh session
+(`BrokerSessions.activate`), and starts its timers.
+
+A broker should not be fenced for a delay that it did not cause. So sessions are renewed after this
+process was paused, and while a heartbeat waits for its commit. They also get extra time, the
+*grace*, when this machine or several brokers are slow (`late_heartbeats.py`).
+
+Each heartbeat response carries a lease (`lease.py`), and possibly the warning of a planned leader
+change (`handover.py`).
 """
 
 from __future__ import annotations
@@ -74,7 +100,7 @@ REFUSAL_LOG_INTERVAL_MS: Final = 10_000
 
 
 class Controller:
-    """Answers the requests of brokers, fences those that are gone, and rebalances leaders."""
+    """Handles the requests of brokers, fences dead brokers, and rebalances leaders."""
 
     def __init__(
         self,
@@ -101,19 +127,21 @@ class Controller:
         node.around_submit = self._handover.submit
         self._token_expiry = TokenExpiry(node)
         self._shortest_ms = self.sessions.short_ms or self.sessions.timeout_ms
-        #: Heartbeats that wait for a commit, by broker: it sends no other one meanwhile.
+        #: The number of heartbeats that wait for a commit, by broker. A broker sends no other
+        #: heartbeat meanwhile, so its session is kept alive.
         self._answering: Counter[int] = Counter()
         self._late = LateHeartbeats(node.clock)
         self._former_controller: int | None = None
-        #: The brokers that this node has seen fenced after they had served.
+        #: The brokers that this node has seen being fenced or restarted. Their return is logged.
         self._away: set[int] = set()
-        #: Brokers that were fenced because their session ran out, since this process started.
+        #: How many brokers were fenced for an expired session since this process started.
         self.timed_out_heartbeats = 0
-        #: Changes of the active controller that this node has seen.
+        #: How many changes of the active controller this node has seen.
         self.new_active_controllers = 0
-        #: Elections that this controller has made, from outside the ISR and from the ELR.
+        #: How many unclean elections this controller has made, and how many from the ELR.
         self.unclean_elections = self.elr_elections = 0
-        #: Whether a broker has a session with ZooKeeper. On Raft only heartbeats count.
+        #: Whether a broker has a session with ZooKeeper. Always true on Raft, where only heartbeats
+        #: count.
         self.has_session: Callable[[int], bool] = lambda _: True
         self._active_epoch = -1
         self._next_refusal_ms = 0
@@ -124,7 +152,7 @@ class Controller:
         self._controller_changed(store.controller)
 
     def stop(self) -> None:
-        """Cancel the timers for good."""
+        """Stop the periodic work permanently."""
         self._stopped = True
         self.fast_fencing.stop()
         self.recovery.deactivate()
@@ -133,7 +161,7 @@ class Controller:
     # -- requests --------------------------------------------------------------------------------
 
     async def handle(self, request: Any, version: int | None = None) -> Message:
-        """The response to a node's request; a top-level error is in its `error_code`."""
+        """Handle a request from a node. A failure is returned in the response's `error_code`."""
         api = API[request.API_KEY]
         if api.name == "CreateTopics":
             from barnabas.server.controller.topic_creation import create
@@ -147,7 +175,8 @@ class Controller:
             decide = self._decider(
                 api.name, request, api.max_version if version is None else version
             )
-            if api.name == "AlterPartition":  # it can complete a reassignment
+            # It can complete a reassignment, which may replace a live leader.
+            if api.name == "AlterPartition":
                 return await self._handover.submit(self._submit, decide)
             return await self._submit(decide)
         except KafkaError as error:
@@ -211,7 +240,8 @@ class Controller:
     def _heartbeat(
         self, request: BrokerHeartbeatRequest, image: MetadataImage
     ) -> Decision[Message]:
-        # The offset of the broker in this process is the store's.
+        # The broker in this process shares the store, so its metadata offset is known without a
+        # heartbeat.
         self.sessions.applied(self._node.node_id, self._store.image.provenance.offset)
         request.want_fence |= not self.has_session(request.broker_id)
         decision = heartbeat(image, self._settings, self.sessions, request, self._now_ms())
@@ -224,7 +254,11 @@ class Controller:
         return decision
 
     async def _skip_ahead(self, request: BrokerRegistrationRequest) -> None:
-        """A broker may have seen more than the restored metadata knows."""
+        """Advance producer ids and leader epochs if a registering broker reports a rollback.
+
+        After the metadata is restored from a backup or a copy, a broker may have seen ids and
+        epochs that the metadata lacks. They must not be issued again.
+        """
         if request.cluster_id != self._settings.cluster_id:
             return
         payload = get_tag(request, SEEN_METADATA) or get_tag(request, TIER_EPOCHS)
@@ -256,7 +290,8 @@ class Controller:
             and not self.fast_fencing.is_connected(former.id)
             and not self._is_own(former.id, former.epoch)
         ):
-            # The new process holds the lock on the former one's directories, so that one is gone.
+            # The new process holds the lock on the former process's log directories, so the former
+            # process is dead. There is no need to wait for its session to expire.
             self.sessions.end(former.id)
         if former is not None and self._is_own(former.id, former.epoch):
             self.sessions.touch(former.id, former.epoch, image.provenance.offset, self._now_ms())
@@ -279,6 +314,7 @@ class Controller:
     # -- activation ------------------------------------------------------------------------------
 
     def _controller_changed(self, controller: ActiveController) -> None:
+        """Start or stop acting as the controller, after the active controller has changed."""
         self.new_active_controllers += controller.node_id >= 0
         if controller.node_id not in (-1, self._node.node_id):
             self._former_controller = controller.node_id
@@ -347,7 +383,7 @@ class Controller:
     # -- periodic work ---------------------------------------------------------------------------
 
     def _schedule(self, image: MetadataImage) -> None:
-        """Start the timers once another broker is registered: a single node needs none."""
+        """Start the timers once another broker is registered. A single node needs none."""
         if self._timers or self._stopped or image.cluster.brokers.keys() <= {self._node.node_id}:
             return
         config = self._node.config
@@ -360,12 +396,13 @@ class Controller:
 
     def _every(self, interval_ms: int, work: Callable[[], Any]) -> None:
         async def run() -> None:
-            with suppress(KafkaError):  # deposed meanwhile: the next controller takes over
+            with suppress(KafkaError):  # if deposed, leave it to the next controller
                 await work()
 
         def tick() -> None:
             if self._now_ms() - due_ms > self._shortest_ms // 2:
-                # This process was paused, so it could not have received heartbeats.
+                # The timer is very late, so this process was paused and could not receive
+                # heartbeats.
                 self.sessions.extend(self._now_ms())
             self._every(interval_ms, work)
             self._node.spawn(run())
@@ -395,7 +432,11 @@ class Controller:
         self.sessions.grace_ms = max(self._node.slowness.grace_ms, self._late.grace_ms)
 
     def _fence_one(self, image: MetadataImage) -> Decision[int | None]:
-        """It logs before the commit, after which the broker may be back at once."""
+        """Decide to fence one broker whose session has expired.
+
+        The warning is logged before the commit, because the broker may be back immediately after
+        it.
+        """
         self._adjust_grace()
         decision = fence_stale(image, self._settings, self.sessions, self._now_ms())
         if (fenced := decision.response) is not None:
@@ -418,7 +459,7 @@ class Controller:
             self.sessions.end(broker_id)
             return Decision(fence_broker(image, self._settings, broker_id), True, atomic=False)
 
-        with suppress(KafkaError):  # deposed meanwhile: the next controller looks for itself
+        with suppress(KafkaError):  # if deposed, the next controller repeats the check
             if await self._submit(decide):
                 log.warning("broker %d is fenced: it has no session with ZooKeeper", broker_id)
 

@@ -1,15 +1,18 @@
-"""Fences a broker whose process has died without waiting for its session to run out.
+"""Fences a broker whose process has died, without waiting for its session to expire.
 
-When a heartbeat connection ends, the controller connects to the broker's port. A refusal means that
-the process is gone. No rule of replication rests on the session timeout, so a mistake is safe for
-acks=all, and the broker's next heartbeat undoes it. Mistakes are kept rare and harmless:
+When a broker's heartbeat connection closes, the controller *probes* the broker by connecting to its
+port. A refused connection means that the process is gone, and the broker is fenced.
 
-* Only an address that has accepted a connection in this broker epoch is believed: a firewall refuses
-  for live brokers, too.
-* While a broker that was fenced this way has not come back, the next one waits for its timeout.
-* An unclean election waits for the full session timeout.
+No replication guarantee depends on the session timeout. So a mistaken fencing is safe for acks=all,
+and the broker's next heartbeat undoes it. Three rules keep mistakes rare and harmless:
 
-A power cut, a cut link or a frozen process send no refusal and are left to the session timeout.
+* A refusal counts only at a *verified* address, one that has accepted a connection in this broker
+  epoch. A firewall refuses connections to live brokers too.
+* After one fast fencing there is no other until that broker has registered again, or its session
+  timeout has passed.
+* An unclean election still waits for the full session timeout.
+
+A power cut, a broken link or a frozen process causes no refusal. The session timeout handles those.
 """
 
 from __future__ import annotations
@@ -34,7 +37,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.controller")
 
-#: Pauses before the attempts to reach a new broker; Apache Kafka opens its ports after unfencing.
+#: The delay before each attempt to verify a new broker's address. Several attempts are needed
+#: because Apache Kafka opens its ports only after it is unfenced.
 VERIFY_AFTER_MS: Final = (0, 500, 2_000, 10_000)
 
 
@@ -55,20 +59,24 @@ class FastFencing:
         self._sessions = sessions
         self._elect_unclean = elect_unclean
         self._connections: dict[int, Connection] = {}
-        #: By broker id: the epoch that was tried, and the epoch and address that accepted.
+        #: By broker id, `_tried` has the broker epoch whose verification was started. `_verified`
+        #: has the epoch, host and port that accepted a connection.
         self._tried: dict[int, int] = {}
         self._verified: dict[int, tuple[int, str, int]] = {}
         self._probing: set[int] = set()
-        #: Id, epoch and time of the last broker that was fenced this way.
+        #: The id, broker epoch and time of the last fast fencing.
         self._last: tuple[int, int, int] | None = None
         self._stopped = False
 
     def stop(self) -> None:
-        """Begin no more probes."""
+        """Start no more probes."""
         self._stopped = True
 
     def follow(self, image: MetadataImage) -> None:
-        """Verify the addresses of new brokers. Standby controllers do so too, for their turn."""
+        """Verify the addresses of newly unfenced brokers.
+
+        Standby controllers do this too, so that they are ready when they become active.
+        """
         brokers = image.cluster.brokers
         for gone in [broker_id for broker_id in self._tried if broker_id not in brokers]:
             del self._tried[gone]
@@ -96,27 +104,30 @@ class FastFencing:
                 return
 
     def has_verified(self, broker_id: int) -> bool:
-        """Whether a refusal of a broker's port would be believed."""
+        """Whether a broker's address is verified for its current epoch."""
         registration = self._node.image.cluster.brokers.get(broker_id)
         epoch = self._verified.get(broker_id, (-1,))[0]
         return registration is not None and registration.epoch == epoch
 
     async def unreachable(self) -> set[int]:
-        """The brokers whose ports have accepted a connection from here, and accept none now."""
+        """The brokers whose verified address does not accept a connection now."""
         known = {each: at[1:] for each, at in self._verified.items() if self.has_verified(each)}
         probe = self._connector.probe
         answers = await asyncio.gather(*(probe(*address) for address in known.values()))
         return {each for each, answer in zip(known, answers, strict=True) if not answer}
 
     def check_unconnected(self) -> None:
-        """Probe the brokers without a heartbeat connection: all of them on a new active controller,
-        whose predecessor's broker may be dead, too."""
+        """Probe the brokers that have no heartbeat connection to this controller.
+
+        On a new active controller that is all of them. This matters because the former controller's
+        process may have held a broker, which died with it.
+        """
         for broker_id in self._node.image.cluster.brokers:
             if not self.is_connected(broker_id):
                 self._suspect(broker_id)
 
     def heard(self, broker_id: int, connection: Connection) -> None:
-        """A valid heartbeat came over `connection`."""
+        """Note that a valid heartbeat arrived on `connection`, and probe the broker if that closes."""
 
         def lost() -> None:
             if self._connections.get(broker_id) is connection:
@@ -164,13 +175,16 @@ class FastFencing:
             records = fence_broker(image, self._settings, broker_id, allow_unclean=False)
             return Decision(records, True, atomic=False)
 
-        with suppress(KafkaError):  # deposed meanwhile: the next controller probes for itself
+        with suppress(KafkaError):  # if deposed, the next controller probes again
             if await node.metadata.submit(decide, urgent=True):
                 await node.clock.sleep(sessions.timeout_of(broker_id))
                 await self._elect_unclean()
 
     def one_is_pending(self, image: MetadataImage) -> bool:
-        """Whether the last fast fencing is recent, and no new process of that broker confirms it."""
+        """Whether the last fast fencing is still unconfirmed.
+
+        It is confirmed when a new process of that broker registers, or the session timeout passes.
+        """
         if self._last is None:
             return False
         broker_id, epoch, at_ms = self._last

@@ -30,21 +30,22 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 _VERSION: Final = Struct(">h")
-#: The wait for a controller. It is below a client's default timeout, so the client gets the error.
+#: How long a forwarded request waits for a controller. It is below a client's default timeout, so
+#: that the client receives the error.
 TIMEOUT_MS: Final = 25_000
-#: How long a response is held back until this broker's metadata shows the change.
+#: The longest that a response is delayed for this broker's metadata to show the change.
 CATCH_UP_MS: Final = 1_000
-#: Bytes of the forwarded requests that may wait for the controller at once.
+#: The most bytes of forwarded requests that may be waiting for the controller.
 MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
 
 
 def encode_principal(principal: Principal) -> bytes:
-    """A principal as Kafka's default principal builder writes it."""
+    """Encode a principal as Kafka's default principal builder does."""
     return _VERSION.pack(0) + codec.encode(DefaultPrincipalData(*principal), 0)
 
 
 def decode_principal(data: Buffer | None) -> Principal:
-    """The reverse. Raises `ProtocolError`."""
+    """Decode the output of `encode_principal`. Raises `ProtocolError`."""
     if data is None or bytes(data[: _VERSION.size]) != _VERSION.pack(0):
         raise ProtocolError("the principal is missing or of an unknown version")
     found = codec.decode(DefaultPrincipalData, 0, data, _VERSION.size)
@@ -61,7 +62,7 @@ def _packed(host: str) -> bytes:
 async def forward(
     node: NodeContext, channel: ControllerChannel, request: Request, message: Message
 ) -> Any:
-    """`forward_as` for the client of a request, in the request's version."""
+    """Call `forward_as` with the client and the API version of `request`."""
     origin = Origin(request.principal, request.client_host, request.client_id)
     return await forward_as(node, channel, origin, message, request.api_version)
 
@@ -69,10 +70,10 @@ async def forward(
 async def forward_as(
     node: NodeContext, channel: ControllerChannel, origin: Origin, message: Message, version: int
 ) -> Any:
-    """The active controller's response to `message`, sent in the name of a client.
+    """Send `message` to the active controller on behalf of a client, and return the response.
 
-    None: this node has become the active controller, and is to handle the request itself. Raises
-    `KafkaError` if no controller answers, or if it refuses the envelope.
+    Returns None if this node has become the active controller, and must handle the request itself.
+    Raises `KafkaError` if no controller responds, or if the controller refuses the envelope.
     """
     api, store = API[message.API_KEY], node.metadata
     if channel.forwarding_bytes > MAX_PENDING_BYTES:
@@ -113,9 +114,9 @@ async def forward_as(
 
 
 async def catch_up(node: NodeContext, channel: ControllerChannel) -> None:
-    """Wait briefly until this node's metadata has all that the controller has committed.
+    """Wait briefly until this node's metadata has everything that the controller has committed.
 
-    So a client that has created a topic finds it at the broker that it asked.
+    A client that has just created a topic through this broker then finds the topic here.
     """
     if node.metadata.active:
         return
@@ -137,10 +138,10 @@ async def catch_up(node: NodeContext, channel: ControllerChannel) -> None:
 
 
 def refusal(message: Any, version: int, error: KafkaError) -> Message:
-    """A response that reports `error` for the whole of a forwarded request and each of its items."""
+    """Build a response that reports `error` for a forwarded request and for each of its items."""
     api = API[message.API_KEY]
     response: Any = api.response()
-    if api.name == "ElectLeaders" and version == 0:  # it has errors per partition only
+    if api.name == "ElectLeaders" and version == 0:  # v0 has no top-level error
         return _refuse_elections(message, error)
     _set_error(response, error)
     if api.name == "AlterUserScramCredentials":
@@ -182,8 +183,8 @@ def _set_error(message: Any, error: KafkaError) -> None:
         message.error_message = error.message
 
 
-#: APIs whose responses have errors per item only: the request's list, the response's list, and
-#: the fields that name an item.
+#: The APIs whose responses have no top-level error. Each entry names the request's list of items,
+#: the response's list of results, and the fields that identify an item.
 _ITEMS: Final[dict[str, tuple[str, str, tuple[str, ...]]]] = {
     "CreateTopics": ("topics", "topics", ("name",)),
     "DeleteTopics": ("topics", "responses", ("name", "topic_id")),

@@ -1,7 +1,27 @@
-"""A controller warns a leader before it replaces it by choice, as for balance or a reassignment.
+"""Warns a live leader before the controller replaces it, as in a rebalance or a reassignment.
 
-A lease only rules out fencing. So such a decision waits until the leader has confirmed, in a heartbeat,
-that it acknowledges only committed records, or until its lease must have ended. Failover never waits.
+A leader with a lease acknowledges acks=1 writes before they are replicated. The lease promises only
+that the broker will not be fenced, so a planned election would take the leader by surprise. It
+would go on acknowledging writes until it saw the new metadata, and would then have to truncate
+them.
+
+So a planned change of leaders takes these steps:
+
+1. `Handover.submit` runs the decision. If it would move a leadership away from a broker that has
+   not been warned, it is discarded and the broker is added to `_warned`.
+2. Each heartbeat response to that broker now carries the `HANDOVER` tag. This is the *warning*.
+3. The broker starts to acknowledge only committed records (`Lease.keeps_lead` is false). It
+   confirms this in its next heartbeat, which adds it to `_ready`.
+4. The decision is run again on the current image, and committed. If the broker does not confirm,
+   this happens when it is no longer active, or after its session timeout. By then any lease that it
+   got without a warning has ended.
+5. The warnings stop. The broker returns to normal once it has applied the metadata that names the
+   new leaders.
+
+Apache Kafka's brokers have no lease and do not send the tag. They count as ready.
+
+Failover does not pass through here, and never waits. Nor does a controlled shutdown, in which the
+broker gives up its lease by itself.
 """
 
 from __future__ import annotations
@@ -24,26 +44,34 @@ T = TypeVar("T")
 
 
 class _Unwarned(Exception):
-    """A decision would replace leaders on these brokers."""
+    """Aborts a decision that would replace leaders on `brokers`, which have not been warned."""
 
     def __init__(self, brokers: set[int]) -> None:
         self.brokers = brokers
 
 
 class Handover:
-    """Invariant: each heartbeat of a broker gets the warning until the decision is committed."""
+    """Delays the decisions that replace live leaders, until those leaders are warned.
+
+    Invariant: every heartbeat response to such a broker carries the warning until the decision is
+    committed.
+    """
 
     def __init__(self, node: NodeContext, sessions: BrokerSessions) -> None:
         self._node = node
         self._sessions = sessions
-        #: By broker: how many decisions need the warning.
+        #: For each broker, the number of pending decisions that need it to be warned.
         self._warned: Counter[int] = Counter()
-        #: The brokers that have confirmed it, and those that have no lease, such as Kafka's.
+        #: The brokers that have confirmed the warning, and those that use no lease, such as
+        #: Kafka's.
         self._ready: set[int] = set()
         self._heard = Signal(node.clock)
 
     def heard(self, broker_id: int, confirms: bool | None) -> bool:
-        """Whether a heartbeat gets the warning. `confirms` is None if the broker does not say."""
+        """Note a broker's heartbeat, and return whether the response must carry the warning.
+
+        `confirms` is whether the broker has confirmed a warning, or None if it sent no such tag.
+        """
         warned = broker_id in self._warned
         if confirms is None or (confirms and warned):
             self._ready.add(broker_id)
@@ -53,7 +81,7 @@ class Handover:
         return warned
 
     def reset(self) -> None:
-        """Another controller may have answered heartbeats."""
+        """Forget the confirmations, because another controller may have granted leases since."""
         self._ready.clear()
 
     async def submit(
@@ -61,7 +89,10 @@ class Handover:
         submit: Callable[[Callable[[MetadataImage], Deciding[T]]], Awaitable[T]],
         decide: Callable[[MetadataImage], Deciding[T]],
     ) -> T:
-        """`submit(decide)`. A decision that replaces leaders is made again once they are warned."""
+        """Call `submit(decide)`, after warning any leaders that the decision replaces.
+
+        `decide` runs again after each wait, because the image may have changed.
+        """
         warned: set[int] = set()
 
         def check(image: MetadataImage, decision: Decision[T]) -> Decision[T]:
@@ -97,7 +128,7 @@ class Handover:
 
 
 def _replaced(image: MetadataImage, decision: Decision[Any]) -> set[int]:
-    """The brokers that lose the lead of a partition to another one."""
+    """The brokers that would lose the leadership of a partition to another broker."""
     found = set()
     for record in decision.records:
         if isinstance(record, PartitionChangeRecord) and record.leader >= 0:

@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: How long a new topic may take to show in this broker's metadata.
+#: How long to wait for a new topic to appear in this broker's metadata.
 VISIBLE_MS: Final = 5_000
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 TRANSACTION_STATE: Final = "__transaction_state"
 SHARE_STATE: Final = "__share_group_state"
 
-#: Topic -> the configs with its partitions, its replication factor.
+#: For each internal topic, the configs that set its partition count and its replication factor.
 SHAPES: Final = {
     CONSUMER_OFFSETS: ("offsets.topic.num.partitions", "offsets.topic.replication.factor"),
     TRANSACTION_STATE: (
@@ -43,17 +43,19 @@ SHAPES: Final = {
 
 
 def partitions_wanted(node: NodeContext, topic: str) -> int:
-    """Partitions that an internal topic gets when it is made."""
+    """The number of partitions with which an internal topic is created."""
     return node.config.get_int(SHAPES[topic][0])
 
 
 def replication_factor(node: NodeContext, topic: str) -> int:
-    """Replicas that an internal topic gets when it is made.
+    """The replication factor with which an internal topic is created.
 
-    A cluster gets what is configured, and waits for that many brokers: the first one to start must
-    not settle for less. Only a node that is the whole cluster makes do with one, so that it serves
-    groups and transactions with Kafka's defaults. `barnabas.internal.topics.wait.ms` limits the wait
-    for a number that nobody has set.
+    In a cluster this is the configured number, so creation fails until that many brokers exist.
+    Otherwise the first broker to start would create the topic with too few replicas. A node that is
+    the whole cluster uses one replica, so that groups and transactions work with Kafka's defaults.
+
+    If the config is not set explicitly, `barnabas.internal.topics.wait.ms` limits the wait. After
+    that time, the number of registered brokers is enough.
     """
     config, name = node.config, SHAPES[topic][1]
     running_ms = node.clock.monotonic_ms() - node.started_ms
@@ -63,7 +65,7 @@ def replication_factor(node: NodeContext, topic: str) -> int:
 
 
 async def ensure_topic(node: NodeContext, channel: ControllerChannel, topic: str) -> None:
-    """Have the controller make an internal topic unless it is there. Raises `KafkaError`."""
+    """Have the controller create an internal topic, unless it exists. Raises `KafkaError`."""
     if topic in node.image.topics.by_name:
         return
     factor = replication_factor(node, topic)
@@ -104,7 +106,7 @@ def own_configs(config: BrokerConfig, topic: str) -> list[tuple[str, str]]:
             ("compression.type", "producer"),
             ("min.insync.replicas", str(config.get_int("share.coordinator.state.topic.min.isr"))),
             ("retention.ms", "-1"),
-            # Not in Kafka, where a cluster's log.retention.bytes would delete live state.
+            # Kafka does not set this, so there a cluster's log.retention.bytes deletes live state.
             ("retention.bytes", "-1"),
             ("segment.bytes", str(config.get_int("share.coordinator.state.topic.segment.bytes"))),
         ]

@@ -1,7 +1,8 @@
-"""`LateHeartbeats`: whether several brokers are slow together.
+"""`LateHeartbeats`: lengthens the session timeout when several brokers are slow together.
 
-An idle controller on a busy machine may run on time while the brokers, which have work, do not. One late
-broker shows nothing about the others, so it earns no grace.
+On a busy machine an idle controller may run on time while the brokers, which have work to do, run
+late. The controller then adds extra time, the *grace*, to every session. A single late broker says
+nothing about the machine, so it causes no grace.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ class _Answered(NamedTuple):
 
 
 class LateHeartbeats:
-    """Of one term as the active controller."""
+    """Tracks how late each broker's heartbeats are, for one term of the active controller."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -26,7 +27,10 @@ class LateHeartbeats:
         self._slowness: dict[int, Slowness] = {}
 
     def arrived(self, broker_id: int, broker_epoch: int, usual_ms: int) -> None:
-        """A heartbeat has come. It is late if the one before was answered over `usual_ms` ago."""
+        """Note that a heartbeat has arrived.
+
+        It is late if the response to the previous one was sent more than `usual_ms` ago.
+        """
         last = self._answered.get(broker_id)
         if last is not None and last.broker_epoch == broker_epoch:
             slowness = self._slowness.get(broker_id) or Slowness(self._clock)
@@ -34,10 +38,10 @@ class LateHeartbeats:
             self._slowness[broker_id] = slowness
 
     def answered(self, broker_id: int, broker_epoch: int) -> None:
-        """The heartbeat of a registered broker is answered."""
+        """Note that the response to a registered broker's heartbeat is being sent."""
         self._answered[broker_id] = _Answered(broker_epoch, self._clock.monotonic_ms())
 
     @property
     def grace_ms(self) -> int:
-        """What the second slowest broker needs."""
+        """The extra session time, which is what the second slowest broker needs."""
         return sorted([0, 0, *(each.grace_ms for each in self._slowness.values())])[-2]

@@ -1,6 +1,25 @@
-"""The controller's side of `server/metadata/controller/log_comparison.py`: it collects reports and elects.
+"""Elects leaders for leaderless partitions by comparing the logs of their replicas.
 
-All of this is soft state. Brokers report again to each new controller.
+A broker that restarts may have lost records or run on an old copy of its disk, so it leaves the ISR
+and the ELR. When a partition has no other candidate, the replica with the longest log leads. The
+rules are in `server/metadata/controller/log_comparison.py`, and this module runs them on the active
+controller:
+
+1. Each replica of a leaderless partition sends a *report* in a heartbeat: its last leader epoch,
+   its end offset and its high watermark (`log_ends.py`). `heard` stores it in `_reports`.
+2. The partition is queued in `_due` whenever the outcome may have changed: on a report, on a change
+   of the partition or of a broker, and when a wait ends.
+3. `_decide` compares the reports. A clean election needs a log that reaches the highest reported
+   high watermark. If all replicas have reported, it happens immediately.
+4. If an absent replica may have a longer log, the partition is listed in `awaited`. It waits for a
+   limited time if the replicas that have reported are enough evidence, and otherwise without limit.
+5. An unclean election, by the topic's config or by an operator's command, does not wait for brokers
+   that are down. It takes the longest log among the running ones.
+
+A report counts only for the leader epoch and the broker epoch in which it was made. After a new
+leader or a restart, the log may be different.
+
+None of this state is in the metadata log. Brokers report again to each new controller.
 """
 
 from __future__ import annotations
@@ -39,10 +58,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.controller")
 
 
+#: The most partitions whose logs are compared in one decision.
 PARTITIONS_PER_DECISION: Final = 500
-#: How long an unclean election by command waits for the reports of running brokers.
+#: How long an unclean election that an operator requested waits for the reports of running brokers.
 REPORTS_WAIT_MS: Final = 5_000
-#: Partitions that have waited this long are mentioned in the log.
+#: A warning is logged when a partition has waited this long for a leader.
 WARN_AFTER_MS: Final = 10_000
 
 
@@ -53,9 +73,9 @@ class _Report(NamedTuple):
 
 
 class LeaderRecovery:
-    """Gives leaderless partitions the replica with the longest log.
+    """Collects the replicas' reports, and elects the one with the longest log.
 
-    `holds_unclean` says whether automatic unclean elections must wait.
+    `holds_unclean` returns True while automatic unclean elections must wait.
     """
 
     def __init__(
@@ -70,11 +90,13 @@ class LeaderRecovery:
         self._sessions = sessions
         self._holds_unclean = holds_unclean
         self._reports: dict[TopicIdPartition, dict[int, _Report]] = {}
-        #: For each partition that waits, the brokers that it waits for.
+        #: For each partition that is waiting for a leader, the brokers whose reports are missing.
         self.awaited: dict[TopicIdPartition, tuple[int, ...]] = {}
-        #: ISRs at activation, kept until a leader with a heartbeat to this controller takes over.
+        #: Each partition's ISR when this controller became active. An entry is dropped when the
+        #: partition changes under a leader that has sent this controller a heartbeat.
         self._first_isrs: dict[TopicIdPartition, tuple[int, ...]] = {}
-        #: Broker epochs at activation, kept until each broker's first heartbeat.
+        #: Each broker's epoch when this controller became active. An entry is dropped at the first
+        #: heartbeat in that epoch.
         self._unheard: dict[int, int] = {}
         self._due: dict[TopicIdPartition, None] = {}
         self._electing = False
@@ -84,7 +106,7 @@ class LeaderRecovery:
         self._reported = Signal(node.clock)
 
     def activate(self, image: MetadataImage) -> None:
-        """This node became the active controller."""
+        """Note the brokers and ISRs at the time this node becomes the active controller."""
         self._unheard = {each.id: each.epoch for each in image.cluster.brokers.values()}
         self.heard(self._node.node_id, self._node.broker_epoch, ())
         self._first_isrs = {
@@ -95,7 +117,7 @@ class LeaderRecovery:
         }
 
     def deactivate(self) -> None:
-        """Forget everything."""
+        """Drop all reports and waits, because this node's term as the active controller is over."""
         for known in (self._reports, self.awaited, self._first_isrs, self._due):
             known.clear()
         if self._timer is not None:
@@ -103,7 +125,7 @@ class LeaderRecovery:
             self._timer = None
 
     def heard(self, broker_id: int, epoch: int, ends: Iterable[LogEnd]) -> None:
-        """A valid heartbeat came, with these reports."""
+        """Note a broker's valid heartbeat, and store the reports that it carried."""
         if self._unheard.get(broker_id) == epoch:
             del self._unheard[broker_id]
         now_ms = self._node.clock.monotonic_ms()
@@ -116,7 +138,7 @@ class LeaderRecovery:
                 self._reported.fire()
 
     def committed(self, delta: MetadataDelta) -> None:
-        """Whatever changes a broker or a waiting partition may decide an election."""
+        """Reconsider the waiting partitions that a committed metadata change may affect."""
         if delta.topics is not None:
             for topic_id, change in delta.topics.changed.items():
                 for index, partition in change.changed_partitions.items():
@@ -129,11 +151,14 @@ class LeaderRecovery:
             self.reconsider()
 
     def reconsider(self) -> None:
-        """Look at all partitions that wait."""
+        """Reconsider every partition that has reports."""
         self._consider(self._reports)
 
     async def reports_complete(self) -> None:
-        """Wait, for a bounded time, until running brokers have reported all leaderless partitions."""
+        """Wait until the running brokers have reported all their leaderless partitions.
+
+        Gives up after `REPORTS_WAIT_MS`.
+        """
 
         def complete() -> bool:
             image = self._node.image
@@ -148,7 +173,7 @@ class LeaderRecovery:
             await self._reported.until(complete, REPORTS_WAIT_MS)
 
     def longest_log(self, image: MetadataImage, topic_id: bytes, index: int) -> Choice:
-        """The result of an unclean election by command."""
+        """Choose the leader for an unclean election that an operator requested."""
         partition = image.topics.by_id[topic_id].partitions[index]
         return self._compare(image, (topic_id, index), partition).force()
 
@@ -163,7 +188,9 @@ class LeaderRecovery:
             and broker_id in brokers
             and report.broker_epoch == brokers[broker_id].epoch
         }
-        # After a power cut the ISR shrinks in the order of the restarts, though nothing is written.
+        # After a power cut, the ISR shrinks as the brokers restart one by one, although nothing is
+        # written. So if no process of the initial ISR has sent a heartbeat since this controller
+        # became active, all of its members still count as in sync.
         first = self._first_isrs.get(key, ())
         witnesses = first if all(r in self._unheard for r in first) else ()
         return Comparison(image, partition, ends, witnesses)
@@ -177,7 +204,7 @@ class LeaderRecovery:
     async def _elect_all(self) -> None:
         clean = unclean = 0
         try:
-            with suppress(KafkaError):  # deposed meanwhile: the next controller gets the reports
+            with suppress(KafkaError):  # if deposed, the next controller gets the reports
                 while self._due:
                     choices = await self._node.metadata.submit(self._decide, urgent=True)
                     unclean += sum(each.unclean for each in choices)

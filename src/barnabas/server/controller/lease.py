@@ -1,4 +1,8 @@
-"""The grant of a lease, as a heartbeat's response carries it. `datapath/state/lease.py` holds it."""
+"""The wire format of a lease, which the controller grants in each heartbeat response.
+
+A lease is the controller's promise not to fence a broker for silence during a given time.
+`datapath/state/lease.py` keeps the lease on the broker, and explains what depends on it.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,20 @@ _GRANT: Final = struct.Struct(">iq")
 
 
 class Grant(NamedTuple):
-    """The controller's promise for `term_ms` from a heartbeat on.
+    """A lease that lasts `term_ms` from the time its heartbeat was sent.
 
-    It counts once the broker has applied the metadata up to `offset`, which may have other leaders.
+    It is valid only once the broker has applied the metadata up to `offset`, because those records
+    may have moved its leaderships.
     """
 
     term_ms: int
     offset: int
 
     def encode(self) -> bytes:
-        """The payload of a heartbeat response's tag."""
+        """Encode the grant as the payload of a heartbeat response's tag."""
         return _GRANT.pack(*self)
 
     @classmethod
     def decode(cls, payload: bytes | None) -> Grant | None:
-        """None from a controller that grants no leases, such as Kafka's."""
+        """Decode a grant. Returns None if there is none, as from Kafka's controller."""
         return cls(*_GRANT.unpack(payload)) if payload and len(payload) == _GRANT.size else None

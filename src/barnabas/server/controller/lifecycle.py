@@ -1,6 +1,31 @@
-"""A node's life in its cluster: registration, heartbeats and controlled shutdown (KIP-631).
+"""A broker's life cycle in its cluster: registration, heartbeats and shutdown (KIP-631).
 
-Heartbeats renew the broker's `Lease`. A single node needs none, and sends one only when its state changes.
+`Node` moves the broker through these states. `controller.py` shows the controller's side.
+
+| state        | entered by        | fields             | it ends when                        |
+|--------------|-------------------|--------------------|-------------------------------------|
+| unregistered | process start     | `_own` is None     | the image shows the registration    |
+| recovering   | `register_broker` | `_want_fence`      | the logs are ready                  |
+| serving      | `unfence`         | not `_want_fence`  | the node is asked to stop           |
+| stopping     | `shut_down`       | `_want_shut_down`  | the controller agrees, or a timeout |
+| may stop     | a response        | `_may_shut_down`   | the process exits                   |
+
+The broker is fenced while it recovers, so it cannot be elected before its logs are ready. A serving
+broker that the controller has fenced needs no new registration: its next heartbeat unfences it. If
+another process registers with the same id, this one must stop (`on_fatal`).
+
+Heartbeats are sent one at a time, at the configured interval. They are sent sooner when there is
+something to report, and every `EAGER_MS` while the broker is waiting for the controller. A single
+node needs no heartbeats, and sends one only when its state changes.
+
+Each successful heartbeat renews the broker's `Lease`, the time during which it will not be fenced.
+Without a lease, its leaders acknowledge only committed records. The broker ends the lease early
+when it learns that it is fenced, when it begins to shut down, and when a controller in its own
+process granted the lease and is replaced.
+
+Some grants are *doubtful*, because they do not prove that the broker still has its leaderships. If
+the lease has lapsed, such grants are trusted only after they have arrived without a gap for a whole
+session timeout.
 """
 
 from __future__ import annotations
@@ -64,28 +89,32 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: The pause between heartbeats while the broker waits to be unfenced or to be allowed to stop.
+#: The interval between heartbeats while the broker waits to be unfenced, to be allowed to stop, or
+#: for a planned leader change.
 EAGER_MS: Final = 50
 REGISTRATION_RETRY_MS: Final = 250
 WARN_EVERY_MS: Final = 300_000
-#: A former process' session is over within this many session timeouts; after that it is alive.
+#: The session of this node's former process expires within this many session timeouts. If the
+#: registration is still refused as a duplicate after that, the other process is alive.
 DUPLICATE_SESSIONS: Final = 2
-#: After these a registration is tried again. A controller whose disk fails is about to be replaced.
+#: The errors after which a registration is retried. KAFKA_STORAGE_ERROR is among them because a
+#: controller whose disk fails is about to be replaced.
 PASSING_REFUSALS: Final = (
     ErrorCode.DUPLICATE_BROKER_REGISTRATION,
     ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.KAFKA_STORAGE_ERROR,
 )
-#: How long a clean stop waits to hand over its partitions, with and without an active controller.
+#: How long a controlled shutdown waits to hand over its partitions. The shorter limit applies while
+#: no active controller can be reached.
 SHUTDOWN_MS: Final = 30_000
 SHUTDOWN_LEADERLESS_MS: Final = 3_000
 
 
 class Lifecycle:
-    """Keeps this node's registrations and its broker's session.
+    """Registers this node with the controller, and keeps its broker's session alive.
 
-    `cordoned` gives the ids of the directories that get no new partitions. `on_fatal` is called
-    with the reason when the node must stop.
+    `cordoned` returns the ids of the log directories that get no new partitions. `on_fatal` is
+    called with the reason when the node must stop.
     """
 
     def __init__(
@@ -102,7 +131,7 @@ class Lifecycle:
         self._store = node.metadata
         self._channel = channel
         self._lease = lease
-        #: The controller that answered the last heartbeat.
+        #: The controller that granted the latest lease.
         self._grantor: ActiveController | None = None
         self._incarnation_id = incarnation_id
         self._cordoned = cordoned
@@ -124,7 +153,7 @@ class Lifecycle:
 
     @property
     def _own(self) -> BrokerRegistration | None:
-        """This process' registration, as far as the local image has it."""
+        """This process's registration in the local image, or None if the image does not show it."""
         found = self._store.image.cluster.brokers.get(self._node.node_id)
         return found if found is not None and found.epoch == self._node.broker_epoch else None
 
@@ -159,11 +188,13 @@ class Lifecycle:
         *,
         put_back: PutBack | None = None,
     ) -> None:
-        """Register, and return when the local image shows it. The broker is fenced until `unfence`.
+        """Register the broker, start its heartbeats, and wait until the local image shows it.
 
-        `floors` are for restored metadata, and `put_back` also for copied files.
+        The broker stays fenced until `unfence`. `floors` asks the controller to skip the producer
+        ids and leader epochs that this broker saw before the metadata was restored. `put_back` asks
+        for a skip after a restore too, or if this node's files are a copy.
 
-        Raises `KafkaError` with a sentence if the controller refuses.
+        Raises `KafkaError`, with an explanation for the operator, if the controller refuses.
         """
         node = self._node
         features = [
@@ -200,7 +231,7 @@ class Lifecycle:
         node, request = self._node, self._registration
         assert request is not None
         config, clock = node.config, node.clock
-        # A slow cluster keeps the session of this node's former process for longer.
+        # A slow cluster keeps the former process's session for up to `MAX_GRACE_MS` longer.
         patience_ms = (
             DUPLICATE_SESSIONS * config.get_int("broker.session.timeout.ms") + MAX_GRACE_MS
         )
@@ -214,10 +245,11 @@ class Lifecycle:
             if not code:
                 node.broker_epoch = response.broker_epoch
                 return
-            # A delayed refusal does not show that the former process is still alive.
+            # Do not count the time spent waiting for the response. A delayed refusal does not show
+            # that the former process is still alive.
             if code == ErrorCode.DUPLICATE_BROKER_REGISTRATION:
                 give_up_ms += clock.monotonic_ms() - sent_ms
-            # Each new controller gives the former process a new session.
+            # Each new controller gives the former process a new session, so start the wait again.
             if refused_in != (epoch := self._store.controller.epoch):
                 give_up_ms, refused_in = clock.monotonic_ms() + patience_ms, epoch
             if code not in PASSING_REFUSALS or clock.monotonic_ms() >= give_up_ms:
@@ -263,12 +295,13 @@ class Lifecycle:
     # -- heartbeats ------------------------------------------------------------------------------
 
     async def unfence(self, incomplete: Container[tuple[str, int]] = ()) -> None:
-        """The logs are ready. Returns when the local image shows that this broker may lead.
+        """Ask to be unfenced, once the logs are ready. Returns when the local image shows it.
 
-        `incomplete` has, at any time, the replicas that have lost committed records.
+        `incomplete` is a live view of the replicas that have lost committed records.
         """
         self._log_ends.start(incomplete)
-        # In a heartbeat of their own: replicas in failed directories must not be elected.
+        # First wait until an earlier heartbeat has reported the failed directories. Otherwise
+        # unfencing could elect the replicas in them.
         while (own := self._own) and not self._offline.keys().isdisjoint(own.directories):
             await self._progress.wait()
         self._want_fence = False
@@ -277,12 +310,12 @@ class Lifecycle:
             await self._progress.wait()
 
     def report_offline(self, directories: Iterable[bytes]) -> None:
-        """Tell the controller that log directories have failed."""
+        """Report failed log directories to the controller."""
         self._offline.update(dict.fromkeys(directories))
         self._heartbeat_now()
 
     def report_cordoned(self) -> None:
-        """Tell the controller which directories get no new partitions, if that has changed."""
+        """Report the cordoned directories, which get no new partitions, if they have changed."""
         own = self._own
         if own is not None and sorted(self._cordoned()) != sorted(own.cordoned_directories or ()):
             self._heartbeat_now()
@@ -319,6 +352,11 @@ class Lifecycle:
     def _renew_lease(
         self, response: BrokerHeartbeatResponse, sent: Instant, limit_ms: int | None
     ) -> None:
+        """Renew or end the lease according to a heartbeat's response.
+
+        `sent` is when the heartbeat was sent. `limit_ms` is how long the broker's session with
+        ZooKeeper was then certain to last, or None on Raft.
+        """
         if response.error_code:
             return
         if response.is_fenced or self._want_shut_down:
@@ -327,15 +365,18 @@ class Lifecycle:
         store, session_ms = self._store, own_session_ms(self._node.config)
         grant = Grant.decode(get_tag(response, LEASE))
         if grant is None:
-            # It may have fenced and unfenced this broker, and the metadata may not show that yet.
+            # This controller grants no leases, so one session timeout is assumed. It may have
+            # fenced and unfenced this broker, and the local metadata may not show that yet.
             doubtful = self._grantor is not None
         else:
-            # After a pause, the controller in this process takes old messages for new ones.
+            # The controller may be in this process. After a pause of the process it takes old
+            # messages for new ones, so it may not know that it was replaced.
             replaceable = store.active and store.certain_lead_ms() is not None
             doubtful = replaceable and self._grantor == store.controller
         self._grantor = store.controller
         grant = grant or Grant(session_ms, -1)
-        if limit_ms is not None:  # the end of a session with ZooKeeper fences despite heartbeats
+        # A broker is fenced when its session with ZooKeeper ends, despite its heartbeats.
+        if limit_ms is not None:
             grant = grant._replace(term_ms=min(grant.term_ms, limit_ms))
         warned = get_tag(response, HANDOVER) is not None
         self._lease.offer(grant, sent, session_ms if doubtful else 0, warned=warned)
@@ -372,7 +413,9 @@ class Lifecycle:
 
     def _controller_changed(self, controller: ActiveController) -> None:
         if self._grantor is not None and self._grantor.node_id == self._node.node_id:
-            self._lease.end()  # the next controller shortens this broker's session
+            # The next controller shortens the session of its predecessor's broker, which is this
+            # one.
+            self._lease.end()
         if controller.node_id >= 0:
             self._log_ends.repeat()
         self._heartbeat_now()
@@ -393,8 +436,9 @@ class Lifecycle:
         elif own is None and self._node.node_id in old.cluster.brokers:
             log.warning("this broker was unregistered and serves nothing: stop it")
         elif delta.cluster is not None and len(brokers) > 1:
-            # A broker that is shutting down waits for the others' offsets; one that was fenced by
-            # mistake is unfenced by its next heartbeat. One that was alone needs a lease now.
+            # Three cases need a heartbeat now. A broker that is shutting down waits for the others
+            # to report their metadata offsets. A broker that was alone until now needs a lease. And
+            # a broker that was fenced by mistake is unfenced by its next heartbeat.
             leaving = any(
                 each.in_controlled_shutdown and not each.fenced for each in brokers.values()
             )
@@ -405,7 +449,7 @@ class Lifecycle:
         """Register again when a higher metadata.version supports more fields."""
 
         async def register_directories() -> None:
-            with suppress(KafkaError):  # the next start registers them
+            with suppress(KafkaError):  # on failure, the next startup registers them
                 await self._send_registration()
 
         if self._controller_endpoints is not None:
@@ -419,7 +463,10 @@ class Lifecycle:
     async def report_placements(
         self, assignments: Mapping[bytes, Sequence[tuple[bytes, int]]]
     ) -> None:
-        """Tell the controller in which directory (by id) replicas (topic id, partition) are."""
+        """Report which log directory holds each replica.
+
+        `assignments` maps a directory id to the (topic id, partition) of its replicas.
+        """
         directories = []
         for directory, replicas in assignments.items():
             topics: dict[bytes, assign_messages.TopicData] = {}
@@ -434,12 +481,13 @@ class Lifecycle:
         if response.error_code not in (ErrorCode.NONE, ErrorCode.STALE_BROKER_EPOCH):
             log.warning("directories of replicas were not recorded: %s", _name(response.error_code))
 
-    # -- the end ---------------------------------------------------------------------------------
+    # -- shutdown --------------------------------------------------------------------------------
 
     async def shut_down(self) -> None:
-        """Controlled shutdown: return when other brokers lead this one's partitions and know it.
+        """Do a controlled shutdown: wait until other brokers know that they lead its partitions.
 
-        Gives up when there is no active controller, as when all nodes stop together.
+        Gives up after `SHUTDOWN_MS`, and sooner if there is no active controller, as when all nodes
+        stop together.
         """
         node, alone = self._node, self._is_alone
         if self._own is None or alone or not node.config.get_bool("controlled.shutdown.enable"):

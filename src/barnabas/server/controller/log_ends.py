@@ -1,4 +1,8 @@
-"""A broker's side of `server/metadata/controller/log_comparison.py`: it reports its leaderless logs."""
+"""Reports to the controller where this broker's logs of leaderless partitions end.
+
+The reports travel in heartbeats. The controller compares those of a partition's replicas, and
+elects the longest log (`leader_recovery.py` and `server/metadata/controller/log_comparison.py`).
+"""
 
 from __future__ import annotations
 
@@ -19,13 +23,13 @@ if TYPE_CHECKING:
     from barnabas.server.metadata.image import MetadataImage, Partition, Topic
 
 
-#: Reports in one heartbeat: 53 KB, and a tagged field may have 128 KiB.
+#: The most reports in one heartbeat. They take 53 KB, and a tagged field may have 128 KiB.
 PER_HEARTBEAT: Final = 1_000
 TRUNCATION_WAIT_MS: Final = 20
 
 
 class LocalReplica(Protocol):
-    """What a report needs of a `HostedPartition`."""
+    """The parts of a `HostedPartition` that a report needs."""
 
     log: Log
     replica: Replica
@@ -36,10 +40,10 @@ OpenReplica = Callable[[str, int], Awaitable[LocalReplica | ErrorCode]]
 
 
 class LogEndReports:
-    """Measures each leaderless replica, and keeps the report until the controller has it.
+    """Makes a report for each leaderless replica, and keeps it until the controller has it.
 
-    A log does not change while its partition has no leader. `on_ready` is called when there is
-    something to send.
+    A report stays true, because a log does not change while its partition has no leader. `on_ready`
+    is called when there is a report to send.
     """
 
     def __init__(
@@ -54,13 +58,16 @@ class LogEndReports:
         self._measuring = False
 
     def start(self, incomplete: Container[tuple[str, int]]) -> None:
-        """The logs can be opened. `incomplete` has the replicas that have lost records."""
+        """Start reporting, once the logs can be opened.
+
+        `incomplete` is a live view of the replicas that have lost committed records.
+        """
         self._incomplete = incomplete
         self._node.metadata.subscribe(self._committed)
         self.repeat()
 
     def repeat(self) -> None:
-        """Report everything: a new controller knows nothing."""
+        """Report all leaderless replicas again, as a new controller needs."""
         if self._incomplete is not None:
             for topic in self._node.image.topics.by_id.values():
                 for index, partition in topic.partitions.items():
@@ -83,7 +90,9 @@ class LogEndReports:
             (before := old.cluster.brokers.get(each.id)) is None or before.features != each.features
             for each in new.cluster.brokers.values()
         ):
-            self.repeat()  # other partitions may be compared from now on
+            # A broker is new or has other features, so more partitions may qualify for a
+            # comparison.
+            self.repeat()
         elif delta.topics is not None:
             for topic_id, change in delta.topics.changed.items():
                 for index, partition in change.changed_partitions.items():

@@ -1,7 +1,10 @@
 """What a restarting broker claims about its logs when it registers (KIP-966).
 
-A broker that names its previous epoch says that it stopped cleanly and still has all it acknowledged.
-Where the controller compares logs, the claim only limits the wait for replicas that stay away.
+By naming its previous broker epoch, a broker claims that it stopped cleanly and still has every
+record that it acknowledged.
+
+For partitions whose logs the controller compares (`leader_recovery.py`), the claim is not enough to
+lead. It only limits how long the election waits for replicas that stay down.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ def claimed_epoch(
     directories: Sequence[LogDirectory],
     on_disk: Container[tuple[str, int]],
 ) -> int:
-    """The previous broker epoch for the registration; -1 if acknowledged records may be missing."""
+    """The previous broker epoch to register with; -1 if acknowledged records may be missing."""
     for topic in image.topics.by_id.values():
         for index, partition in topic.partitions.items():
             if len(partition.replicas) == 1:
@@ -42,9 +45,10 @@ def claimed_epoch(
 
 
 def is_clean_restart(image: MetadataImage, broker_id: int, claimed: int) -> bool:
-    """Whether the disks are those that the last registered process left at a clean stop.
+    """Whether the disks are the ones that the last registered process left at a clean stop.
 
-    A clean stop does not clear a disk that was still waiting to be compared with others.
+    If that process was itself still waiting for its logs to be compared with other replicas', its
+    clean stop does not make the disks trusted.
     """
     former = image.cluster.brokers.get(broker_id)
     if former is None or former.epoch != claimed:

@@ -1,7 +1,19 @@
-"""A broker notices metadata that went back in time, and refuses to start until the operator accepts it.
+"""Detects metadata that went back in time, and stops the broker until the operator accepts it.
 
-Such metadata would give out producer ids again, so that new batches are dropped as repeats, and it
-disowns the partitions that were created or moved since.
+Restored metadata would issue producer ids again, so that new batches are dropped as duplicates. It
+also does not know the partitions that were created or moved after the backup.
+
+Each log directory therefore has a *position file* (`seen_metadata.py`), with the latest metadata
+position that the broker has seen. `MetadataGuard` works in three steps:
+
+1. `check` compares the files with the metadata, before the broker registers. After a rollback it
+   refuses to start, unless the operator has run `barnabas recover-metadata`. It then sets `floors`,
+   which makes the controller skip the producer ids and leader epochs that were in use.
+2. `fates` decides for each partition folder whether it is kept, deleted or set aside.
+3. `follow` keeps the files up to date while the broker runs.
+
+The *generation* is the upper bits of the next producer id. It counts the rollbacks that the cluster
+has accepted, so a broker that starts later can see that the skip has been made.
 """
 
 from __future__ import annotations
@@ -38,11 +50,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: The least pause between two writes of the file.
+#: The least time between two writes of the position file, unless a write is urgent.
 WRITE_PAUSE_MS: Final = 100
-#: How long new producer ids wait for the file. The other brokers note them, too.
+#: How long a new block of producer ids waits for the position file to be written. The wait can be
+#: bounded because the other brokers record the block too.
 WRITE_WAIT_MS: Final = 1_000
-#: How often the file is written anew while records arrive.
+#: How often the position file is rewritten while records are being appended.
 RENEW_MS: Final = 5_000
 
 WENT_BACK: Final = "The cluster's metadata went back in time: {}."
@@ -57,9 +70,9 @@ WAY_ON: Final = (
 
 
 class MetadataGuard:
-    """Compares the metadata with what the log directories have seen, then keeps them up to date.
+    """Compares the metadata with the log directories' position files, then keeps the files current.
 
-    `settled` returns when deleted partitions have lost their folders. `on_fatal` is called
+    `settled` waits until the folders of deleted partitions have been renamed. `on_fatal` is called
     with the reason when the node must stop.
     """
 
@@ -76,22 +89,25 @@ class MetadataGuard:
         self._logs = logs
         self._on_fatal = on_fatal
         self._settled = settled
-        #: By path: what the log directories have seen, if the metadata continues all of it.
+        #: The stored position of each log directory, by path. Empty unless the metadata contains
+        #: everything that the directories have seen.
         self._continued: dict[str, Seen] = {}
-        #: The last position of an earlier process.
+        #: The latest position that an earlier process stored.
         self.former = Seen()
-        #: What the registration asks the controller to skip, after a restore.
+        #: After a restore, the producer id and leader epoch that the controller must skip past. The
+        #: registration carries them.
         self.floors: Floors | None = None
         self._seen = self._written = Seen()
         self._writing = self._outdated = False
-        #: The writer's rounds at the last renewal. None if no disk could show a copy of the file.
+        #: How many rounds (groups of writes) the log writer had done at the last `renew`. None if
+        #: no file system here can detect a copied file, which makes renewing useless.
         self._rounds: int | None = None
         self._wrote = Signal(node.clock)
         self._hurry = Signal(node.clock)
 
     @property
     def seen(self) -> Seen:
-        """This broker's position, once it follows the metadata."""
+        """This broker's position in the metadata. It is valid after `follow`."""
         return self._seen
 
     @property
@@ -103,7 +119,10 @@ class MetadataGuard:
         return WAY_ON.format("--config FILE` or `--env")
 
     async def check(self) -> None:
-        """Before the registration, with an image that has caught up. Raises `BadDirectory`."""
+        """Check for a rollback of the metadata. Raises `BadDirectory` if the node must not start.
+
+        Call this before the broker registers, when the image has caught up.
+        """
         node, homes = self._node, self._logs.live
         files, renews = await node.executor.run(
             lambda: ([read_seen(each) for each in homes], any(map(shows_copies, homes)))
@@ -135,26 +154,35 @@ class MetadataGuard:
                 raise BadDirectory(
                     f"{WENT_BACK.format(lost)} No partition was changed.{self._way_on}"
                 )
-            # This voter has lost nothing, so the cluster was not restored: it has to heal by itself.
+            # This voter still had the missing record when it started, so no operator restored the
+            # cluster. Start anyway, because the cluster has to recover by itself.
             log.error(
                 "%s The other controllers had lost changes when they elected a leader; one of them "
                 "may run on an old copy of its disk. Check recent changes of topics, configs and ACLs.",
                 WENT_BACK.format(lost),
             )
         if lost is None and not accepted:
-            # The skip has been made, so only this directory's generation is old.
+            # The controller has already skipped ahead, and only one directory has an old
+            # generation.
             seen = min(found, key=lambda each: each.next_producer_id)
         self.floors = Floors(seen.next_producer_id, seen.leader_epoch)
 
     def _is_torn_copy(self) -> bool:
-        """Whether the whole cluster is one copied directory, whose metadata log was copied first."""
+        """Whether the rollback is explained by a copy of a running node's directory.
+
+        This applies to a single-node cluster in one directory, whose metadata log was copied before
+        its other files.
+        """
         node, homes = self._node, self._logs.directories
         alone = node.is_whole_cluster and node.node_id in node.image.cluster.brokers
         return alone and all(h.copied and h.path == node.config.metadata_log_dir for h in homes)
 
     async def _is_foreign(self) -> str | None:
-        """Controllers that were formatted again begin a log whose offsets and epochs look like the old
-        one's. Only the ids in it differ."""
+        """Return a reason if the metadata log is not the one that this broker's data belongs to.
+
+        Controllers that were formatted again start a log whose offsets and epochs look like the old
+        log's. Only the broker and topic ids in it differ.
+        """
         image = self._node.image
         if self._node.node_id in image.cluster.brokers:
             return None
@@ -171,7 +199,11 @@ class MetadataGuard:
         )
 
     def _is_imported(self, seen: Seen) -> bool:
-        """An import begins a new log, which knows all of this broker's partitions and not the broker."""
+        """Whether the metadata is a new log that an import has created.
+
+        Such a log assigns all partitions on this broker's disks to it, but has no registration of
+        the broker.
+        """
         image = self._node.image
         return (
             self._node.node_id not in image.cluster.brokers
@@ -184,9 +216,11 @@ class MetadataGuard:
         return partition is not None and self._node.node_id in partition.replicas
 
     async def fates(self) -> dict[TopicPartition, Fate]:
-        """What to do with each partition's folder, before any is opened."""
+        """Decide whether to keep, delete or set aside each partition folder, before any is opened."""
         node, homes = self._node, self._logs.homes
-        while True:  # a deletion in between may give a name to another folder
+        # Repeat if a topic was deleted during the read, because another folder may now have its
+        # name.
+        while True:
             removed, ids = node.image.topics.removed, await self._topic_ids()
             if removed == node.image.topics.removed:
                 break
@@ -206,7 +240,11 @@ class MetadataGuard:
             return None  # such a folder is never deleted, and opening it reports the error
 
     def follow(self) -> None:
-        """Once the `fates` are carried out: note every change from now on. Raises `BadDirectory`."""
+        """Start recording each metadata change in the position files.
+
+        Call this after the results of `fates` are carried out. Raises `BadDirectory` if the
+        controller has not made the skip that a restore needs.
+        """
         node, image = self._node, self._node.image
         if self.floors is not None and self.floors.restored:
             before = generation(self.floors.next_producer_id)
@@ -228,7 +266,11 @@ class MetadataGuard:
             await self.renew()
 
     async def renew(self) -> None:
-        """Write the file anew if records have arrived, so that `rsync` cannot go back without it."""
+        """Rewrite the position files if records were appended since the last renewal.
+
+        If `rsync` later restores older logs, it then has to restore these files too, which
+        `is_put_back` detects.
+        """
         writer = self._logs.writer
         rounds = writer.inline_rounds + writer.executor_rounds + writer.journal_rounds
         if self._rounds not in (None, rounds):
@@ -268,7 +310,10 @@ class MetadataGuard:
     async def _guard_block(
         self, allocate: Callable[[], Awaitable[tuple[int, int]]]
     ) -> tuple[int, int]:
-        """A block of producer ids is used only if it is new, and only once the disk says so."""
+        """Allocate a block of producer ids, and record it in the position files before it is used.
+
+        A block that was issued before shows a rollback, and stops the node.
+        """
         floor = self._seen.next_producer_id
         start, count = await allocate()
         if start < floor:

@@ -1,7 +1,9 @@
-"""`barnabas.seen-metadata`: how far the cluster's metadata had come when a log directory was last used.
+"""The file `barnabas.seen-metadata`: the latest metadata position that a log directory has seen.
 
-Restored metadata looks as valid as current metadata; only the data written since can contradict it.
-Functions that take a directory or a disk block.
+Restored metadata looks as valid as current metadata. Only something that was written after the
+backup can show that it is old, and this file serves that purpose (`restored_metadata.py`).
+
+The functions that take a directory or a disk do blocking I/O.
 """
 
 from __future__ import annotations
@@ -34,13 +36,14 @@ if TYPE_CHECKING:
     from barnabas.server.metadata_store.store import MetadataStore
 
 SEEN_METADATA: Final = "barnabas.seen-metadata"
-#: What earlier releases left instead: a broker epoch, which is an offset of the metadata log.
+#: The file that earlier releases wrote instead. It holds a broker epoch, which is also an offset in
+#: the metadata log.
 SYNCED_EPOCH: Final = "barnabas.synced-epoch"
 MAX_BYTES: Final = 4_096
 
 
 def rollback(seen: Seen, broker_id: int, metadata: MetadataStore) -> str | None:
-    """What shows that the metadata lacks what a broker has `seen`, if anything does."""
+    """Describe the evidence that the metadata is older than `seen`, or return None if it is not."""
     image = metadata.image
     own = image.cluster.brokers.get(broker_id)
     current = Seen(
@@ -53,7 +56,7 @@ def rollback(seen: Seen, broker_id: int, metadata: MetadataStore) -> str | None:
 
 
 def read_seen(directory: LogDirectory) -> Seen | None:
-    """None if the directory has no usable file. Raises OSError."""
+    """Read a directory's position. Returns None if it has no usable file. Raises `OSError`."""
     disk, path = directory.disk, directory.path
     try:
         data = read_file(disk, f"{path}/{SEEN_METADATA}", MAX_BYTES)
@@ -78,7 +81,7 @@ def read_seen(directory: LogDirectory) -> Seen | None:
 
 
 def write_seen(directory: LogDirectory, seen: Seen) -> None:
-    """Durable when this returns. Raises OSError."""
+    """Replace a directory's position file durably. Raises `OSError`."""
     disk, path = directory.disk, f"{directory.path}/{SEEN_METADATA}"
     disk.open(path + TEMPORARY, create=True).close()
     fields = {**seen._asdict(), "inode_generation": disk.inode_generation(path + TEMPORARY)}
@@ -86,16 +89,17 @@ def write_seen(directory: LogDirectory, seen: Seen) -> None:
 
 
 def shows_copies(directory: LogDirectory) -> bool:
-    """Whether `is_put_back` works on the directory's file system."""
+    """Whether the directory's file system has the inode generations that `is_put_back` needs."""
     with suppress(OSError):
         return bool(directory.disk.inode_generation(f"{directory.path}/{META_PROPERTIES}"))
     return False
 
 
 def is_put_back(directory: LogDirectory) -> bool:
-    """Whether the file's content was first written to another file.
+    """Whether the position file is a copy of the file that the node wrote.
 
-    Each run writes a new file, so this shows a copy that got the original's inodes, and `rsync`.
+    The file stores the generation number of its own inode, and every write creates a new file. So
+    this detects a restore by `rsync`, and even a copy that got the original's inode numbers.
     """
     disk, path = directory.disk, f"{directory.path}/{SEEN_METADATA}"
     try:
@@ -106,7 +110,11 @@ def is_put_back(directory: LogDirectory) -> bool:
 
 
 def note_seen(directories: Iterable[LogDirectory], seen: Seen) -> None:
-    """Write to every directory that takes it: an older file is true as well."""
+    """Write the position to every directory, ignoring failures.
+
+    A directory that keeps an older position does no harm, because the broker has seen that position
+    too.
+    """
     for each in directories:
         try:
             write_seen(each, seen)
@@ -115,12 +123,12 @@ def note_seen(directories: Iterable[LogDirectory], seen: Seen) -> None:
 
 
 def accept_restored(config: BrokerConfig, disk: Disk) -> list[str]:
-    """Let a stopped node go on from restored metadata at its next start; the directories marked.
+    """Allow a stopped node to start from restored metadata. Returns the directories it marked.
 
-    A node that is no controller also drops its copy of the metadata log, which is ahead of the restored
-    one. A voter that has lost its log votes again.
+    A node that is not a controller also sets aside its copy of the metadata log, which is ahead of
+    the restored log. A voter that has lost its log is allowed to vote again.
 
-    Raises BadDirectory, BlockingIOError (the node runs), OSError.
+    Raises `BadDirectory`, `OSError`, or `BlockingIOError` if the node is running.
     """
     paths = dict.fromkeys([*config.log_dirs, config.metadata_log_dir])
     homes = [LogDirectory(disk, path) for path in paths if disk.exists(path)]
@@ -148,9 +156,12 @@ def accept_restored(config: BrokerConfig, disk: Disk) -> list[str]:
 
 
 def _allow_votes(disk: Disk, directory: str) -> None:
-    """An empty voter still cannot win an election against one that has kept its log."""
+    """Let a voter that has lost its metadata log vote again.
+
+    Such a voter still cannot win an election against one that has kept its log.
+    """
     make_durable_dirs(disk, directory)
-    with suppress(QuorumError, LogDamaged):  # the start reports a damaged file
+    with suppress(QuorumError, LogDamaged):  # startup will report a damaged file
         state = read_quorum_state(disk, directory)
         segments = (each for each in disk.list_dir(directory) if each.endswith(".log"))
         if state.catching_up if state else not any(segments):

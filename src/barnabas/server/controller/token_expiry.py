@@ -19,7 +19,10 @@ class TokenExpiry:
         self._running = False
 
     def start_if_needed(self) -> None:
-        """Call when this node has become the active controller, and when tokens have changed."""
+        """Start the checks, if this node is the active controller and tokens exist.
+
+        Call this when the node becomes the active controller, and when the tokens change.
+        """
         if not self._running and self._needed():
             self._running = True
             self._node.spawn(self._run())
@@ -33,7 +36,7 @@ class TokenExpiry:
         node = self._node
         while self._needed():
             await node.clock.sleep(node.config.get_int("delegation.token.expiry.check.interval.ms"))
-            with suppress(KafkaError):  # deposed meanwhile: the next controller takes over
+            with suppress(KafkaError):  # if deposed, leave it to the next controller
                 while await node.submit(
                     lambda image: remove_expired(image, node.checked_clock.wall_ms())
                 ):

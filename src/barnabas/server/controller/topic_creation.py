@@ -30,7 +30,7 @@ async def create(
     *,
     forwarded: bool = True,
 ) -> CreateTopicsResponse:
-    """Have the controller create topics, part by part."""
+    """Create the topics of a request on the active controller, in chunks if it is large."""
 
     def decide(
         topics: Sequence[CreatableTopic], image: MetadataImage

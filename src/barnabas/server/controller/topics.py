@@ -10,24 +10,25 @@ from barnabas.server.metadata.image.partition import Partition
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import LINEAGE_TOPIC
 
-#: Topics of the node itself: clients may read them, not write to them.
+#: The coordinators' topics. Clients may read them, but not write to them.
 INTERNAL_TOPICS: Final = frozenset(
     {"__consumer_offsets", "__transaction_state", "__share_group_state"}
 )
-#: Subscriptions by pattern skip these. A restore writes the lineage as an ordinary client.
+#: The topics that are listed as internal, which pattern subscriptions skip. The lineage topic is
+#: not in `INTERNAL_TOPICS` because a restore writes to it as an ordinary client.
 LISTED_AS_INTERNAL: Final = INTERNAL_TOPICS | {LINEAGE_TOPIC}
 
 
 def made_when_used(topic: str) -> bool:
-    """Whether a topic's partitions get their files on first use.
+    """Whether a topic's partitions get their files only on first use.
 
-    Most partitions of internal topics are never used.
+    Internal topics do, because most of their partitions are never used.
     """
     return topic in INTERNAL_TOPICS
 
 
 def unknown_topic(name: str) -> ErrorCode:
-    """The error for a missing topic: its name is either unknown or invalid."""
+    """The error for a topic that does not exist, which depends on whether its name is valid."""
     try:
         check_topic_name(name)
     except KafkaError as error:
@@ -38,7 +39,10 @@ def unknown_topic(name: str) -> ErrorCode:
 def leader_or_error(
     cluster: ClusterImage, partition: Partition, listener: str, no_listener: ErrorCode
 ) -> tuple[ErrorCode, int]:
-    """(NONE, leader) when clients of `listener` can reach it, else (why not, -1)."""
+    """Return (NONE, leader id) if clients of `listener` can reach the leader, else (error, -1).
+
+    `no_listener` is the error to use if the leader lacks that listener.
+    """
     registration = cluster.brokers.get(partition.leader)
     if registration is None or registration.fenced:
         return ErrorCode.LEADER_NOT_AVAILABLE, -1

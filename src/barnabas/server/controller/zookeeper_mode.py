@@ -1,4 +1,4 @@
-"""What a node does differently when it runs on ZooKeeper. Imported only then."""
+"""The startup steps of a node that keeps its metadata in ZooKeeper. Other nodes never import it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ log = logging.getLogger("barnabas.zookeeper")
 
 
 class ZooKeeperMode:
-    """A node's session with ZooKeeper."""
+    """Holds a node's session with ZooKeeper, and the metadata store that uses it."""
 
     def __init__(
         self,
@@ -60,9 +60,11 @@ class ZooKeeperMode:
         self.store.controller_silence_ms = short_session_ms(config)
 
     async def cluster_id(self, wanted: str | None) -> str:
-        """The id of the cluster in ZooKeeper; founds one if both it and the directories are empty.
+        """Return the id of the cluster in ZooKeeper.
 
-        Writes nothing to the directories. Raises ZooKeeperError and BadDirectory.
+        If ZooKeeper has no cluster and no log directory is formatted, this creates a cluster, with
+        the id `wanted` if that is given. It writes nothing to the directories. Raises
+        `ZooKeeperError` and `BadDirectory`.
         """
         settings = self._tree.settings
         formatted = await self._ports.executor.run(self._read_directories)
@@ -140,7 +142,10 @@ class ZooKeeperMode:
         directories: Sequence[bytes],
         endpoints: Sequence[Endpoint],
     ) -> None:
-        """The listeners are open: announce the broker. Raises ZooKeeperError if its id is taken."""
+        """Announce the broker in ZooKeeper, once its listeners are open.
+
+        Raises `ZooKeeperError` if another broker has its id.
+        """
         store, config = self.store, node.config
         _need_imported_data(node, homes)
         controller.has_session = lambda broker_id: broker_id in store.live_brokers
@@ -158,13 +163,17 @@ class ZooKeeperMode:
         )
 
     def serve(self, node: NodeContext, shards: Callable[[], Iterable[GroupShard]]) -> None:
-        """The broker answers requests from now on."""
+        """Mark the broker as serving, and start copying its groups' members to ZooKeeper."""
         self.store.serving = True
         node.spawn(MemberCopies(self._tree, partial(_members, node, shards)).run())
 
 
 def _need_imported_data(node: NodeContext, homes: Sequence[LogDirectory]) -> None:
-    """A first registration leaves the ISRs alone, so an imported broker must have its records."""
+    """Refuse to start with empty log directories if an import listed this broker as in sync.
+
+    A broker's first registration does not remove it from any ISR, so it must really have the
+    records.
+    """
     image, node_id = node.image, node.node_id
     if node_id in image.cluster.brokers or any(d.partitions for d in homes):
         return

@@ -1,4 +1,4 @@
-"""IP addresses as keys: one text for each address."""
+"""Normalises IP addresses, so that each address has one spelling that can serve as a key."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def canonical_address(text: str) -> str | None:
         return text if plain else None
     if ":" not in text:
         return None
-    from ipaddress import IPv6Address  # takes milliseconds to import
+    from ipaddress import IPv6Address  # imported late, as that takes milliseconds
 
     try:
         address = IPv6Address(text.partition("%")[0])

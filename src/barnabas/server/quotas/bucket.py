@@ -8,10 +8,9 @@ from barnabas.server.quotas.rate import MAX_THROTTLE_MS
 
 
 class TokenBucket:
-    """Fills at the limit per second, up to `burst_s` seconds' worth; may be overdrawn by one
-    `take`.
+    """A bucket that gains `limit` tokens per second, and holds at most `burst_s` seconds' worth.
 
-    It begins full. `limit` may change between two calls.
+    It starts full, and `take` may overdraw it. `limit` may change between calls.
     """
 
     __slots__ = ("_burst_s", "_limit", "_tokens", "_updated_ms")
@@ -28,7 +27,7 @@ class TokenBucket:
         self._tokens -= tokens
 
     def throttle_ms(self, limit: float, now_ms: int) -> int:
-        """Time until the bucket is no longer overdrawn: at least 1, or 0 if it is not overdrawn."""
+        """The ms until the bucket is no longer overdrawn. This is 0 only if it is not overdrawn."""
         self._refill(limit, now_ms)
         if self._tokens >= 0:
             return 0

@@ -1,4 +1,8 @@
-"""Client usage against quotas: rates for bytes and time, token buckets for mutations."""
+"""Measures the usage of clients against their quotas, and computes their throttle times.
+
+A *gauge* measures one usage: it is a `Rate` for bytes and processing time, and a `TokenBucket` for
+partition mutations. Clients that share a limit share a gauge, whose key is their `Limit.sharers`.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,11 @@ from barnabas.server.quotas.keys import (
 from barnabas.server.quotas.limits import Limits
 from barnabas.server.quotas.rate import MAX_THROTTLE_MS, Rate
 
-#: Maximum gauges of one kind; the least recently added or swept one is evicted. A client that
-#: changes its client id for every request gets a new gauge each time.
+#: The most gauges for one kind of quota. A limit is needed because a client that changes its client
+#: id for every request gets a new gauge each time. The gauge that was added or checked least
+#: recently is evicted.
 GAUGES_MAX: Final = 10_000
-#: Gauges checked in one sweep, round robin.
+#: How many gauges one call of `sweep` checks. Successive calls go through all of them in turn.
 SWEPT: Final = 64
 
 
@@ -35,7 +40,7 @@ G = TypeVar("G", bound=Idle)
 
 
 class Gauges(Generic[G]):
-    """Gauges by the (user, client id) that shares them, at most GAUGES_MAX."""
+    """A table of at most `GAUGES_MAX` gauges, keyed by the (user, client id) that shares each."""
 
     __slots__ = ("by_sharers",)
 
@@ -49,7 +54,7 @@ class Gauges(Generic[G]):
         self.by_sharers[sharers] = gauge
 
     def sweep(self, now_ms: int) -> None:
-        """Forget some of those that are idle."""
+        """Check the next `SWEPT` gauges, and drop the idle ones."""
         gauges = self.by_sharers
         for sharers in [key for key, _ in zip(gauges, range(SWEPT), strict=False)]:
             gauge = gauges.pop(sharers)
@@ -58,7 +63,7 @@ class Gauges(Generic[G]):
 
 
 class RateQuota:
-    """Limits on a rate: bytes per second, or percent of the loop."""
+    """A quota on a rate: bytes per second, or a percentage of the event loop's time."""
 
     __slots__ = ("_longest_ms", "_rates", "_samples", "_window_ms", "limits")
 
@@ -70,7 +75,7 @@ class RateQuota:
         self.limits = Limits()
 
     def add(self, user: str, client_id: str, value: float, now_ms: int) -> int:
-        """Count what a client used; returns for how many ms it has to be throttled."""
+        """Add `value` to a client's usage, and return its throttle time in ms."""
         limit = self.limits.of(user, client_id)
         if limit is None:
             return 0
@@ -89,7 +94,7 @@ class RateQuota:
             rate.add(-value, now_ms)
 
     def largest(self, user: str, client_id: str) -> float:
-        """The largest amount that an idle client can use at once without exceeding its limit."""
+        """The largest amount that an idle client can use in one burst without being throttled."""
         limit = self.limits.of(user, client_id)
         if limit is None:
             return inf
@@ -101,7 +106,7 @@ class RateQuota:
 
 
 class MutationQuota:
-    """Limits on partitions that are created and deleted per second (KIP-599)."""
+    """A quota on the number of partitions that are created or deleted per second (KIP-599)."""
 
     __slots__ = ("_buckets", "_burst_s", "limits")
 
@@ -111,10 +116,11 @@ class MutationQuota:
         self.limits = Limits()
 
     def take(self, user: str, client_id: str, partitions: int, now_ms: int, *, strict: bool) -> int:
-        """Count mutations; returns for how many ms the client has to be throttled.
+        """Charge for `partitions` mutations, and return the client's throttle time in ms.
 
-        `strict`: a client above the limit is refused and nothing is counted; the request that
-        crosses the limit is not throttled. Otherwise everything is counted.
+        With `strict`, a client that is already over the limit gets a throttle time and is not
+        charged, because the caller refuses its request. The request that crosses the limit is
+        charged but not throttled. Without `strict`, every request is charged.
         """
         limit = self.limits.of(user, client_id)
         if limit is None:
@@ -137,7 +143,7 @@ class MutationQuota:
 
 
 class ClientQuotas:
-    """All quotas of users and client ids on one node. `active`: there is a limit on something."""
+    """All quotas of users and client ids on one node. `active` is true if any limit is set."""
 
     __slots__ = ("active", "fetch", "mutations", "produce", "request")
 

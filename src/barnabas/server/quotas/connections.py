@@ -1,4 +1,4 @@
-"""How fast clients may connect: to the node, to a listener, from an address (KIP-612)."""
+"""Limits the rate of new connections for the node, for each listener and for each IP (KIP-612)."""
 
 from __future__ import annotations
 
@@ -10,14 +10,18 @@ from barnabas.server.quotas.addresses import canonical_address
 from barnabas.server.quotas.keys import CONNECTION_CREATION_RATE, IP, QuotaEntity
 from barnabas.server.quotas.rate import Rate
 
-#: Maximum addresses tracked; the oldest entry is evicted. An attacker with more addresses still
-#: connects only at the node's usual rate.
+#: The most addresses whose rates are tracked; the oldest entry is evicted. An attacker with more
+#: addresses is still held to the node's connection rate.
 ADDRESSES_MAX: Final = 10_000
+#: How many addresses one call of `sweep` checks.
 SWEPT: Final = 64
 
 
 class ConnectionRates:
-    """Rates of connections; a wait or a refusal never takes longer than one window."""
+    """Measures connection rates, and delays or refuses connections that exceed a limit.
+
+    No delay is longer than one quota window.
+    """
 
     __slots__ = (
         "_addresses",
@@ -58,7 +62,7 @@ class ConnectionRates:
         return unknown
 
     def wait_ms(self, listener: str, node_limit: float, listener_limit: float, now_ms: int) -> int:
-        """Count a connection; for how many ms it has to wait before it is served."""
+        """Count a new connection, and return the ms that it must wait before it is served."""
         rate = self._listeners.get(listener)
         if rate is None:
             rate = self._listeners[listener] = Rate(self._samples, self._window_ms)
@@ -70,10 +74,10 @@ class ConnectionRates:
         )
 
     def refuse_ms(self, listener: str, address: str, now_ms: int) -> int:
-        """Count a connection, already counted by `wait_ms`, against its address.
+        """Count a connection against its address's quota. Call this after `wait_ms`.
 
-        Returns 0 if it may stay. Otherwise it is uncounted, and must be closed after the returned
-        ms.
+        Returns 0 if the connection may stay. Otherwise it is removed from all the rates again, and
+        must be closed after the returned number of ms.
         """
         if not self._limits and self._default == inf:
             return 0

@@ -5,7 +5,10 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 QuotaEntity: TypeAlias = tuple[tuple[str, str | None], ...]
-"""Sorted (entity type, entity name) pairs; the name None is the default entity of its type."""
+"""The subject of a quota, as sorted (entity type, entity name) pairs.
+
+The name None stands for the default entity of its type.
+"""
 
 USER: Final = "user"
 CLIENT_ID: Final = "client-id"
@@ -17,7 +20,8 @@ REQUEST_PERCENTAGE: Final = "request_percentage"
 CONTROLLER_MUTATION_RATE: Final = "controller_mutation_rate"
 CONNECTION_CREATION_RATE: Final = "connection_creation_rate"
 
-#: The largest value of a key that takes whole numbers alone; None for one that takes fractions.
+#: The quota keys for users and client ids. Each maps to its largest value if it takes only whole
+#: numbers, and to None if it takes fractions.
 CLIENT_KEYS: Final[dict[str, float | None]] = {
     PRODUCER_BYTE_RATE: 2.0**63,
     CONSUMER_BYTE_RATE: 2.0**63,

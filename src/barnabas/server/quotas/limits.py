@@ -1,4 +1,4 @@
-"""Finds a client's limit: that of the most specific matching entity."""
+"""Finds the quota limit that applies to a client, which is that of the most specific entity."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ LONG: Final = 256
 
 
 class Limit(NamedTuple):
-    """A client's limit. All clients with the same `sharers` share it."""
+    """A client's limit.
+
+    `sharers` is a (user, client id) key, in which either part may be empty. The usage of all
+    clients with the same key is added up.
+    """
 
     value: float
     sharers: tuple[str, str]
@@ -39,7 +43,7 @@ class Limits:
         self._found = {}
 
     def of(self, user: str, client_id: str) -> Limit | None:
-        """The limit of a client; None: it has none."""
+        """The limit that applies to a client, or None if it is unlimited."""
         client = (user, client_id)
         try:
             return self._found[client]
@@ -55,15 +59,17 @@ class Limits:
     def _lookup(self, user: str, client_id: str) -> Limit | None:
         found = next(self._candidates(user, client_id), None)
         if found is not None and not 0 < found.value < inf:
-            return None  # e.g. an exemption from a default, or a value that Kafka stored
+            # Such a value means no limit. It may be an exemption from a default, or a value that
+            # Kafka stored.
+            return None
         return found
 
     def _candidates(self, user: str, client_id: str) -> Iterator[Limit]:
-        """The matching limits, in order of precedence.
+        """The limits that match a client, in order of precedence.
 
-        A user's limit is shared by all clients of that user. Any other limit is shared by clients
-        with the same user and client id, or the same client id. Limits on client ids do not apply
-        to a client without one.
+        A limit on a user is shared by all clients of that user, and a limit on a client id by all
+        clients with that id. A limit on both is shared by the clients that match in both. Limits on
+        client ids do not apply to a client without an id.
         """
         prefix = client_id[:LONG]
         both, alone = (user, prefix), (user, "")

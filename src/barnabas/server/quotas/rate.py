@@ -1,8 +1,9 @@
-"""A rate over a sliding window of samples, as Kafka measures it.
+"""Measures a rate over a sliding window of samples, as Kafka does.
 
-A sample begins with the first event after the one before it is complete, and is as long as a
-window. So that a burst does not count as a rate, the time by which the sum is divided is never less
-than all samples but one; it reaches back to the start of the oldest sample.
+A sample sums the values of `window_ms`. The next sample starts with the first value after that.
+
+The rate is the sum of all samples, divided by the time since the oldest one started. That time is
+never taken as less than `samples - 1` windows, so that a short burst does not count as a high rate.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ MAX_THROTTLE_MS: Final = 2**31 - 1
 
 
 class Rate:
-    """Sums per sample in a ring of one slot more than `samples`; times are monotonic ms."""
+    """One measured rate. It keeps a ring of `samples + 1` samples. Times are monotonic ms."""
 
     __slots__ = (
         "_current",
@@ -39,12 +40,12 @@ class Rate:
         self._sums: list[float] = []
         self._total = 0.0
         self._least_s = (samples - 1) * window_ms / 1000
-        """The minimum time by which a sum is divided."""
+        """The shortest time, in seconds, by which the sum is divided."""
         self._whole_until_ms = 0
         """No sample expires before this time."""
 
     def add(self, value: float, now_ms: int) -> None:
-        """Count `value` now; a negative one takes back what was counted."""
+        """Add `value` to the current sample. A negative value undoes an earlier `add`."""
         starts = self._starts
         at = self._current
         if not starts:
@@ -66,8 +67,10 @@ class Rate:
         self._lasts[at] = now_ms
 
     def throttle_ms(self, limit: float, now_ms: int, longest_ms: int = MAX_THROTTLE_MS) -> int:
-        """How long nothing may be added until the rate (per second) is back at `limit`; 0 when it
-        is not above it. Call `add` before."""
+        """The pause that would bring the rate back to `limit` per second; 0 if it is not above it.
+
+        Call `add` first.
+        """
         if now_ms < self._whole_until_ms and self._total <= limit * self._least_s:
             return 0  # the common case
         lasts, starts = self._lasts, self._starts

@@ -15,7 +15,7 @@ class Throttle:
 
     def __init__(self, samples: int, window_ms: int) -> None:
         self.limit = UNLIMITED
-        #: Bytes recorded since the start.
+        #: The bytes recorded since the broker started.
         self.total = 0
         self._rate = Rate(samples, window_ms)
 

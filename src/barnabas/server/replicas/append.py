@@ -1,7 +1,8 @@
-"""Appends as the leader that are not a client's usual batch: the node's own batches, and the decision
-about one that does not continue its producer's sequence. No I/O, and no waiting.
+"""The leader's appends that are not on the fast path. Nothing here does I/O or waits.
 
-`datapath/replicas/appending.py` appends what clients produce.
+This module appends the batches that the node builds itself. It also decides what happens to a
+client's batch that does not continue its producer's sequence. `datapath/replicas/appending.py`
+appends the batches that clients produce.
 """
 
 from __future__ import annotations
@@ -32,28 +33,29 @@ class Appended(NamedTuple):
 
     error: ErrorCode
     base_offset: int = -1
-    #: Milliseconds, or -1 on topics with CreateTime.
+    #: The log append time in milliseconds, or -1 on topics with CreateTime.
     append_time: int = -1
     log_start: int = -1
-    #: The acknowledgement waits until everything below this offset is safe.
+    #: The end offset of the batch. The acknowledgement waits for all offsets below it.
     end_offset: int = -1
     message: str | None = None
     record_errors: tuple[tuple[int, str], ...] = ()
-    #: Refused before reaching the partition, so the response omits the log start, as in Kafka.
+    #: The batch was refused before it reached the partition. As in Kafka, the response then omits
+    #: the log start offset.
     early: bool = False
 
 
 def lacks_resource(node_id: int, resource: str) -> Appended:
-    """The refusal of a broker that is out of `resource`, or without one of disk space."""
+    """The error result for a broker that has run out of `resource`, or of disk space if it is ""."""
     message = OUT_OF % (node_id, resource) if resource else DISK_FULL % node_id
     return Appended(ErrorCode.KAFKA_STORAGE_ERROR, message=message)
 
 
 def append_own(hosted: HostedPartition, batch: bytearray, *, limited: bool = True) -> Appended:
-    """Append a batch that this node itself has built: records of a coordinator, a marker.
+    """Append a batch that this node has built, such as a coordinator's records or a marker.
 
-    Its sequences are not looked at. The errors are those of a Produce; one that is not `limited` may
-    be larger than max.message.bytes.
+    Sequence numbers are not checked. The errors are those of a Produce. With `limited=False` the
+    batch may be larger than max.message.bytes.
     """
     error = hosted.error()
     if error:
@@ -64,7 +66,8 @@ def append_own(hosted: HostedPartition, batch: bytearray, *, limited: bool = Tru
     if limited and len(batch) > log.config.max_message_bytes:
         return Appended(ErrorCode.MESSAGE_TOO_LARGE)
     if log.volume.usable < log.volume.internal_floor:
-        # Not KAFKA_STORAGE_ERROR, on which a coordinator would give up its shard.
+        # KAFKA_STORAGE_ERROR is not used here, because it would make a coordinator unload its
+        # shard.
         return Appended(ErrorCode.NOT_ENOUGH_REPLICAS)
     log.volume.charge(len(batch))
     base_offset = log.end_offset
@@ -72,7 +75,7 @@ def append_own(hosted: HostedPartition, batch: bytearray, *, limited: bool = Tru
     header = read_header(batch)
     try:
         log.append(batch, header)
-    except KafkaError as refused:  # `StorageError` among them
+    except KafkaError as refused:  # includes `StorageError`
         return Appended(refused.code, message=refused.message)
     counters = hosted.counters
     counters.bytes_in += len(batch)
@@ -81,9 +84,9 @@ def append_own(hosted: HostedPartition, batch: bytearray, *, limited: bool = Tru
 
 
 def append_one(hosted: HostedPartition, record: OneRecord, value: bytes, now_ms: int) -> int:
-    """Like `append_own`, for one record. Returns its offset, or -1 where that would fail.
+    """Like `append_own`, for a single record. Returns its offset, or -1 if it was not appended.
 
-    The caller has found this node to be the leader.
+    The caller must have checked that this node is the leader.
     """
     log, replica = hosted.log, hosted.replica
     if (
@@ -97,7 +100,7 @@ def append_one(hosted: HostedPartition, record: OneRecord, value: bytes, now_ms:
     batch, header = record.batch(value, now_ms, base_offset, replica.leader_epoch)
     try:
         log.append(batch, header)
-    except KafkaError:  # `StorageError` among them
+    except KafkaError:  # includes `StorageError`
         return -1
     counters = hosted.counters
     counters.bytes_in += record.size
@@ -108,14 +111,16 @@ def append_one(hosted: HostedPartition, record: OneRecord, value: bytes, now_ms:
 def judge_sequence(
     appending: Appending, hosted: HostedPartition, batch: ProducedBatch
 ) -> Appended | None:
-    """The refusal of a valid batch that is its producer's first, a duplicate, or out of order.
+    """Check the sequence of a batch that is its producer's first, a duplicate, or out of order.
 
-    A duplicate is not refused. It gets the offsets of the stored batch, and must not be appended.
+    Returns the error result, or None if the batch is accepted. A duplicate is accepted too: `batch`
+    gets the offsets of the stored copy, and the caller must not append it again.
     """
     header, producers = read_header(batch.data, batch.start), hosted.log.producers
     code, duplicate = producers.check(header, batch.guard, verify=batch.verified)
     if code == _OUT_OF_ORDER and hosted.replica.followers and not hosted.has_lease():
-        # A successor may have the gap's batches.
+        # Without a lease this leader may have been replaced, and the new leader may have the
+        # missing batches.
         return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     unsure = code == _OUT_OF_ORDER if code else not producers.has_sequence(header.producer_id)
     if unsure and _may_overtake(appending, hosted, header, unknown=not code):
@@ -134,7 +139,11 @@ def judge_sequence(
 def _may_overtake(
     appending: Appending, hosted: HostedPartition, header: BatchHeader, *, unknown: bool
 ) -> bool:
-    """Whether this node refused the batch before, or a former leader may have refused or lost it."""
+    """Whether this batch may have overtaken its producer's previous batch.
+
+    That is possible if this node refused the previous batch, or if a former leader may have refused
+    or lost it. `refused_batches.py` has the reasons.
+    """
     refused = appending.refused_batches
     if refused.precede(hosted.index, header):
         return True

@@ -1,5 +1,9 @@
-"""Judges a produced batch that the kernel has not passed as it is: refuses it, mends it, or reads its
-records off the event loop. The result is in the batch: its `refusal`, or the bytes to append."""
+"""Validates a produced batch that the fast check in `records/kernels/` did not accept as it is.
+
+Such a batch is refused, rewritten, or *walked*, which means that each of its records is read and
+checked. A slow walk runs on the executor, so that it does not block the event loop. The result is
+stored in the `ProducedBatch`: either its `refusal`, or the bytes to append.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.appending import Appending
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 
-#: A batch up to this size may be inflated on the loop, or walked there if it is not compressed.
+#: The largest batch that may be decompressed or walked on the event loop.
 WALK_INLINE_BYTES: Final = 16 * 1024
 TOO_LARGE_TO_CHECK: Final = (
     "The batch is too large to check (%s), and the topic's settings, the batch's timestamps or "
@@ -26,15 +30,17 @@ STORED_UNCHECKED: Final = (
     "a batch for %s-%d is too large to check, so only its header was checked; have its producer "
     "send smaller batches, or set barnabas.validation=full to refuse them"
 )
-#: The maximum decompressed size of a batch that is validated, or `max.message.bytes` if larger.
+#: The largest decompressed size that is validated. A larger `max.message.bytes` raises this limit.
 INFLATED_BYTES: Final = 11 * 1024 * 1024
-#: Batches that decompress to at most this are validated concurrently, larger ones one at a time.
+#: Batches that decompress to at most this size are validated concurrently. Larger ones are
+#: validated one at a time, to bound memory.
 INFLATED_LITTLE_BYTES: Final = 256 * 1024
-#: The CPU time charged (`cpu_throttle.py`) for a batch that decompressed to a large size and was
-#: invalid. It delays the client's next large batch by seconds.
+#: The CPU time that a client is charged (`cpu_throttle.py`) for a large batch that turns out to be
+#: invalid. It delays that client's next large batch by seconds.
 BOMB_NS: Final = 150_000_000
-#: The most records validated in one batch. Unless `_header_suffices`, more is MESSAGE_TOO_LARGE,
-#: which makes producers split the batch. A record that has to be walked takes about a microsecond.
+#: The most records that are validated in one batch; walking a record takes about a microsecond. A
+#: batch with more gets MESSAGE_TOO_LARGE, which makes producers split it, unless `_header_suffices`
+#: accepts it.
 WALK_RECORDS: Final = 262_144
 
 
@@ -46,7 +52,11 @@ def check_on_loop(
     now_ms: int,
     sliced: bool,
 ) -> bool:
-    """Judge a batch of a Produce of `version`. False if that takes `check_off_loop`."""
+    """Validate a batch on the event loop. Returns False if it needs `check_off_loop` instead.
+
+    `version` is that of the Produce request. `sliced` means that the caller already runs in time
+    slices, so the limit on slow checks does not apply.
+    """
     view, rules = batch.view(), hosted.rules
     code, header, must_walk = check_produce(view, rules, now_ms, version)
     if header is None:
@@ -79,11 +89,15 @@ async def check_off_loop(
     now_ms: int,
     connection: Connection,
 ) -> None:
-    """Read the records on the executor, after `check_on_loop` has left them. `connection` sent them."""
+    """Validate a batch on the executor, after `check_on_loop` has returned False for it.
+
+    `connection` is the sender, which is charged if a large batch is invalid.
+    """
     view, rules = batch.view(), hosted.rules
     header = read_header(view)
     walked = None
-    if len(view) <= INFLATED_LITTLE_BYTES // 2:  # a larger one would mostly be inflated twice
+    # A larger batch would usually exceed the small limit, and be decompressed twice.
+    if len(view) <= INFLATED_LITTLE_BYTES // 2:
         walked = await appending.executor.run(
             lambda: walk(view, header, rules, now_ms, limit=INFLATED_LITTLE_BYTES)
         )
@@ -104,6 +118,7 @@ async def check_off_loop(
 
 
 def _take(batch: ProducedBatch, walked: WalkResult) -> None:
+    """Store the result of a walk in `batch`: a refusal, or the rewritten bytes."""
     if walked.error_code:
         batch.refusal = Appended(
             ErrorCode(walked.error_code),
@@ -117,9 +132,10 @@ def _take(batch: ProducedBatch, walked: WalkResult) -> None:
 def _header_suffices(
     appending: Appending, hosted: HostedPartition, batch: memoryview, now_ms: int, version: int
 ) -> bool:
-    """Whether a batch that is too large to check may be stored: only `auto` asks for its records.
+    """Whether a batch that is too large to walk may be stored after a check of its header alone.
 
-    Warns if so.
+    It may if only `barnabas.validation=auto` calls for the walk, and no topic setting or timestamp
+    does. A warning is logged in that case.
     """
     if appending.node.config.validation == "full":
         return False
@@ -132,7 +148,10 @@ def _header_suffices(
 
 
 def _unreadable(error: ErrorCode, batch: memoryview) -> Appended:
-    """The error for unreadable records. As in Kafka, a wrong checksum has no message."""
+    """The error result for bytes that are not a readable batch.
+
+    As in Kafka, a wrong checksum gets no error message.
+    """
     odd = odd_bytes(batch)
     corrupt = odd and error is ErrorCode.CORRUPT_MESSAGE
     return Appended(

@@ -1,4 +1,4 @@
-"""Log lines about many partitions: one line for a cause, however many partitions it hits."""
+"""Combines log messages about many partitions, so that one cause produces one log line."""
 
 from __future__ import annotations
 
@@ -13,15 +13,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
+#: The most topics that one line names.
 NAMED_TOPICS: Final = 5
+#: The most partitions whose details one line shows.
 DETAILED: Final = 3
+#: How long messages are collected before they are logged.
 GATHER_MS: Final = 250
 _PLURALS: Final = {"{} is": "{} are", "{} has": "{} have", "its minimum": "their minimum"}
 _SINGULAR: Final = re.compile("|".join(map(re.escape, _PLURALS)))
 
 
 def name_partitions(partitions: Iterable[TopicPartition]) -> str:
-    """Such as `__consumer_offsets (50 partitions), orders-0`, with at most `NAMED_TOPICS` topics."""
+    """Name partitions for a log line, as in `__consumer_offsets (50 partitions), orders-0`.
+
+    At most `NAMED_TOPICS` topics are named, and the rest are counted.
+    """
     topics: dict[str, list[int]] = {}
     for topic, index in sorted(partitions):
         topics.setdefault(topic, []).append(index)
@@ -34,26 +40,29 @@ def name_partitions(partitions: Iterable[TopicPartition]) -> str:
 
 
 def name_brokers(ids: Iterable[int]) -> str:
-    """Such as `broker 2` or `brokers 2 and 3`."""
+    """Name brokers for a log line, as in `broker 2` or `brokers 2 and 3`."""
     *others, last = map(str, sorted(ids))
     return f"brokers {', '.join(others)} and {last}" if others else f"broker {last}"
 
 
 class Digest:
-    """Gathers the partitions that a line is about for a moment, then logs it once."""
+    """Collects messages for `GATHER_MS`, then logs each one once, with all of its partitions."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._lines: dict[tuple[int, str], dict[TopicPartition, str]] = {}
 
     def add(self, level: int, text: str, partition: TopicPartition, detail: str = "") -> None:
-        """Log `text`, in which `{}` stands for the partitions, and the `detail` of the first few."""
+        """Queue the message `text` for a partition. `{}` in the text stands for the partitions.
+
+        The line also shows the `detail` of the first `DETAILED` partitions.
+        """
         if not self._lines:
             self._clock.call_later(GATHER_MS, self.flush)
         self._lines.setdefault((level, text), {})[partition] = detail
 
     def flush(self) -> None:
-        """Log what is gathered."""
+        """Log the queued messages now."""
         lines, self._lines = self._lines, {}
         for (level, text), partitions in lines.items():
             several = len({topic for topic, _ in partitions}) > 1

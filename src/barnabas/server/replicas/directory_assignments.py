@@ -1,8 +1,8 @@
-"""Which log directory holds each replica, on disk and in the metadata (KIP-858).
+"""Keeps the metadata's record of which log directory holds each replica up to date (KIP-858).
 
-At startup this distinguishes a new directory from an unmounted disk, and keeps one copy of a
-partition found in two directories. After that each placement is reported to the controller, so that
-it knows which replicas are lost when a directory fails.
+At startup this module distinguishes a new directory from an unmounted disk, and keeps one copy of a
+partition that is found in two directories. After that it reports each replica's directory to the
+controller, so that the controller knows which replicas are lost when a directory fails.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from barnabas.wire.partitions import TopicPartition
 log = logging.getLogger("barnabas.server")
 
 Assignments = dict[bytes, list[tuple[bytes, int]]]
-"""By directory id: (topic id, partition) of the replicas that are there."""
+"""Maps a directory id to the (topic id, partition) of each replica in that directory."""
 
 MAX_ASSIGNMENTS: Final = 2250
-"""Partitions of one report, as in Kafka."""
+"""The most partitions in one AssignReplicasToDirs request, as in Kafka."""
 
 
 class DirectoryAssignments:
-    """Sorts out the directories of a starting node, then tells the controller of each placement.
+    """Checks the log directories at startup, then reports where each replica is stored.
 
-    `assign` brings a report to the controller and returns when it is committed.
+    `assign` sends one report to the controller, and returns when it is committed.
     """
 
     def __init__(
@@ -56,13 +56,14 @@ class DirectoryAssignments:
         self._due: dict[TopicPartition, None] = {}
         self._reporting = False
 
-    # -- the start -------------------------------------------------------------------------------
+    # -- startup ---------------------------------------------------------------------------------
 
     async def format_new(self, format_one: Callable[[LogDirectory], None]) -> None:
-        """Take in directories that were empty, if they are new: no replica of this node is missing.
+        """Format the empty log directories and start using them, if no replica is missing.
 
-        Otherwise one may be an unmounted or replaced disk, so they stay offline rather than restart
-        its partitions empty. `format_one` blocks.
+        If a replica of this node is missing, an empty directory may be an unmounted or replaced
+        disk. The empty directories then stay offline, so that their partitions do not restart
+        without records. `format_one` blocks, and is run on the executor.
         """
         manager = self._manager
         empty = [home for home in manager.directories if isinstance(home.offline, Unformatted)]
@@ -87,7 +88,7 @@ class DirectoryAssignments:
                 )
 
     def _missing(self) -> Iterator[TopicPartition]:
-        """Replicas of this node that may be in a directory that is not here."""
+        """This node's replicas whose files may be in a directory that is offline or missing."""
         for topic in self._image().topics.by_id.values():
             for index, partition in topic.partitions.items():
                 key = (topic.name, index)
@@ -97,9 +98,11 @@ class DirectoryAssignments:
                     yield key
 
     async def settle_doubles(self) -> None:
-        """Keep one copy of each partition that is in two directories, chosen by topic id and then
-        by assigned directory. The other is set aside. Raises `BadDirectory` if neither rule
-        decides."""
+        """Keep one copy of each partition that is in two directories, and set the other aside.
+
+        The copy with the right topic id is kept. If both have it, the copy in the assigned
+        directory is kept. Raises `BadDirectory` if neither rule decides.
+        """
         manager = self._manager
         doubles, manager.doubles = manager.doubles, []
         for key, second in doubles:
@@ -114,7 +117,7 @@ class DirectoryAssignments:
     ) -> LogDirectory:
         topic = self._image().topics.by_name.get(key[0])
         if topic is None or key[1] not in topic.partitions:
-            return first  # both are strays
+            return first  # the metadata knows neither copy
         paths = [home.partitions[key] for home in (first, second)]
         ids = await self._manager.executor.run(lambda: [_topic_id(first, p) for p in paths])
         meant = [home for home, id_ in zip((first, second), ids, strict=True) if id_ == topic.id]
@@ -134,7 +137,7 @@ class DirectoryAssignments:
     # -- reports ---------------------------------------------------------------------------------
 
     def placed(self, keys: Sequence[TopicPartition]) -> bool:
-        """Replicas got a directory; whether `report` has to be run for them."""
+        """Queue replicas for the next report. Returns whether the caller must start `report`."""
         self._due.update(dict.fromkeys(keys))
         return bool(keys) and not self._reporting
 
@@ -144,7 +147,7 @@ class DirectoryAssignments:
         await self.report()
 
     async def report(self) -> None:
-        """Report the replicas placed since the last report. Raises `KafkaError`."""
+        """Report the queued replicas to the controller. Raises `KafkaError`."""
         if self._reporting:
             return
         self._reporting = True
@@ -157,6 +160,11 @@ class DirectoryAssignments:
             self._reporting = False
 
     def _next_report(self) -> Assignments:
+        """Take the next request's assignments from the queue.
+
+        An incomplete or withdrawn replica is reported in `DIRECTORY_LOST`, which makes the
+        controller remove it from the ISR. That is not done to a partition's only replica.
+        """
         image = self._image()
         report: Assignments = {}
         count = 0
@@ -186,20 +194,25 @@ class DirectoryAssignments:
 def may_be_away(
     manager: LogManager, node_id: int, key: TopicPartition, partition: Partition
 ) -> bool:
-    """Whether a replica's files may be in a missing directory: they are in no live one, and the
-    replica is not known to be still without files."""
+    """Whether a replica's files may be in a log directory that is offline or missing.
+
+    That is so if no directory lists the replica, unless its files are known never to have been
+    created.
+    """
     if key in manager.homes:
         return False
     directory = partition.directory(node_id)
     if manager.directory_of(directory) is not None:
-        # Its directory is here, so it was never made; but Kafka says so before the end of a move.
+        # The assigned directory is online and lacks the replica, so it was never created. The
+        # exception is an unfinished move, because Kafka assigns the target directory before the
+        # move ends.
         return manager.moves_in(key)
     unknown = directory in (DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING)
     return not (unknown and made_when_used(key[0]))
 
 
 def _topic_id(home: LogDirectory, path: str) -> bytes | None:
-    """What `partition.metadata` says. Blocks."""
+    """The topic id in the folder's `partition.metadata`; None if missing or damaged. Blocks."""
     try:
         data = read_file(home.disk, f"{path}/{names.PARTITION_METADATA}")
         return None if data is None else decode_partition_metadata(data)

@@ -1,4 +1,9 @@
-"""`DirectoryMoves`: moves replicas between the log directories of this broker, one at a time."""
+"""Moves replicas between the log directories of this broker (AlterReplicaLogDirs).
+
+A move copies the log's files to a `-future` folder in the target directory, while the partition
+stays in service. When the copy has nearly caught up, the controller is given the new directory, and
+`LogMove` switches the log over to the copy. Moves run one at a time.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,7 @@ RETRY_MS: Final = 1_000
 
 
 class Move:
-    """A replica on its way to `target`, whose `-future` directory is `path`."""
+    """One replica's move to the directory `target`. `path` is its `-future` folder there."""
 
     def __init__(
         self, key: TopicPartition, topic_id: bytes, target: LogDirectory, path: str
@@ -47,12 +52,12 @@ class Move:
         self.target = target
         self.path = path
         self.copy: FileCopy | None = None
-        #: It can no longer be cancelled.
+        #: The final switch to the copy has begun, so the move can no longer be cancelled.
         self.switching = False
 
 
 class DirectoryMoves:
-    """The moves that were asked for, in order. They go on after a restart."""
+    """Runs the requested moves in order. Unfinished moves start again after a restart."""
 
     def __init__(
         self, node: NodeContext, replicas: ReplicaManager, channel: ControllerChannel
@@ -66,7 +71,7 @@ class DirectoryMoves:
         self._working = False
 
     async def resume(self) -> None:
-        """Begin again the moves whose `-future` directories were found at the start."""
+        """Restart the moves whose `-future` folders were found at startup."""
         for home in self._logs.live:
             for path in list(home.futures):
                 key = names.parse_partition(path.rpartition("/")[2].rpartition(".")[0])
@@ -77,11 +82,14 @@ class DirectoryMoves:
                     self._logs.remove_later(home, path, 0)
 
     async def request(self, key: TopicPartition, path: str) -> ErrorCode:
-        """Move a replica to the log directory `path`. Naming its own directory cancels a move."""
+        """Queue a replica's move to the log directory `path`, and return the client's error code.
+
+        Naming the replica's current directory cancels its move.
+        """
         logs = self._logs
         name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)
         if not name.startswith(f"{key[0]}-{key[1]}."):
-            return ErrorCode.INVALID_TOPIC_EXCEPTION  # the name would be too long
+            return ErrorCode.INVALID_TOPIC_EXCEPTION  # the folder's name would be too long
         target = next((home for home in logs.directories if home.path == path), None)
         if target is None:
             return ErrorCode.LOG_DIR_NOT_FOUND
@@ -138,7 +146,7 @@ class DirectoryMoves:
                 if self.moves.get(move.key) is move:
                     del self.moves[move.key]
                 self._discard(move)
-                self._logs.on_made([move.key])  # the controller learns where it is in the end
+                self._logs.on_made([move.key])  # report its final directory to the controller
         finally:
             self._working = False
             self._current = None
@@ -168,7 +176,11 @@ class DirectoryMoves:
             hosted.log.access.end(Work.MOVE)
 
     async def _attempt(self, move: Move, hosted: HostedPartition) -> bool:
-        """Copy and switch. False if the log was truncated meanwhile, or the move is cancelled."""
+        """Copy the log and switch to the copy. Returns whether the move is complete.
+
+        It is not if the log was truncated meanwhile, the move was cancelled, or the switch failed
+        with an `OSError`.
+        """
         own, run = hosted.log, self._node.executor.run
         while own.sync.held or not own.access.allows(Work.MOVE):
             await self._node.clock.sleep(POLL_MS)
@@ -185,7 +197,8 @@ class DirectoryMoves:
         await run(copy.reset)
         await self._catch_up(copy, move.target.volume, valid)
         if valid():
-            # As Kafka does: the controller must never look for it in a directory that it has left.
+            # As in Kafka, assign the target before the switch. The metadata must never name a
+            # directory that the replica has already left.
             await self._assign(move)
             await self._catch_up(copy, move.target.volume, valid)
         if not valid():
@@ -207,7 +220,10 @@ class DirectoryMoves:
         return error is None
 
     async def _catch_up(self, copy: FileCopy, target: Volume, valid: Callable[[], bool]) -> None:
-        """Copy pass after pass, until one was short. Waits while the target is full."""
+        """Copy in passes until one pass has at most `CHUNK_BYTES` to do.
+
+        Waits while the target's disk is full.
+        """
         node = self._node
         while valid():
             nbytes = await node.executor.run(partial(copy.plan, final=False))
@@ -222,7 +238,7 @@ class DirectoryMoves:
                 return
 
     async def _rest(self, nbytes: float, valid: Callable[[], bool]) -> None:
-        """Keep to the configured rate, which may change meanwhile."""
+        """Sleep long enough to copy `nbytes` at the configured rate, which may change meanwhile."""
         while nbytes > 0 and valid():
             rate = max(1, self._node.config.get_int(RATE))
             delay_ms = min(int(nbytes * 1000 / rate), RETRY_MS)

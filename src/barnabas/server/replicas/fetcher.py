@@ -1,14 +1,31 @@
 """`ReplicaFetcher`: copies the partitions that one broker leads, over one fetch session.
 
-The fetch offset tells the leader what this replica holds. So the next request leaves only when the
-last response is safe here: synced, or written if the topic is in page-cache mode. A request names
-only the partitions that changed, so idle ones cost nothing.
+The leader takes the fetch offset as proof of what this replica has stored. So the next request is
+sent only when the records of the last response are synced, or written if the topic is in page-cache
+mode. A request names only the partitions that changed, so idle ones cost nothing.
 
-A partition that cannot be fetched for the moment (an error, a truncation, a throttle) is paused: it
-leaves the session, and the others go on.
+`datapath/replicas/following.py` writes the requests and appends the records. This module handles
+every other outcome. Each partition is a `Followed`, which lasts for one leader epoch and is either
+in the session or `paused`. A paused partition does not hold up the others.
 
-Committed records are cut off only after an unclean election. Otherwise the leader's disk is wrong: the
-follower keeps them, and names its high watermark in its next Fetch, so that the leader steps down.
+| event                           | the partition is paused until                            |
+|---------------------------------|----------------------------------------------------------|
+| it is added, with unsynced data | the log is flushed                                       |
+| its log start is unconfirmed    | the leader's log start has been compared with it         |
+| the leader reports a divergence | the log is truncated to the last offset in common        |
+| OFFSET_OUT_OF_RANGE             | the log is truncated, or restarted at the leader's start |
+| OFFSET_MOVED_TO_TIERED_STORAGE  | the log is restarted at the leader's local start         |
+| the log proves to be stale      | the log is emptied, to be copied again (`outdated.py`)   |
+| another error, or bad records   | a backoff has passed                                     |
+| a throttle, or a full disk      | a delay has passed                                       |
+| a storage error                 | it is removed; it does not resume by itself              |
+
+If a whole request fails, the fetcher backs off and starts a new session.
+
+A follower does not truncate committed records where the logs diverge, unless there was an unclean
+election or the topic allows one. After a clean election, a leader that lacks committed records must
+have a faulty or outdated disk. The follower then keeps its records (`Followed.refuses`) and sends
+its high watermark in the next Fetch, which makes the leader step down (`Replication.outdone`).
 """
 
 from __future__ import annotations
@@ -74,8 +91,8 @@ TOPIC_IDS_FROM: Final = 13
 LATEST: Final = -1
 EARLIEST: Final = -2
 EARLIEST_LOCAL: Final = -4
-#: The first pause after an error. It doubles up to `replica.fetch.backoff.ms`: after an election
-#: the leader is usually only milliseconds behind in the metadata.
+#: The first backoff after an error. It doubles up to `replica.fetch.backoff.ms`. It starts short
+#: because after an election the new leader is usually only milliseconds behind in the metadata.
 FIRST_BACKOFF_MS: Final = 10
 #: The longest a throttled partition waits before it checks the rate again.
 THROTTLE_CHECK_MS: Final = 500
@@ -116,7 +133,7 @@ NO_TIERS: Final = (
 
 
 class _EncodedFetch(Encoded):
-    """A Fetch that `FollowerSession` has written."""
+    """A Fetch request that `FollowerSession` has already encoded."""
 
     __slots__ = ()
     NAME = FetchRequest.NAME
@@ -124,11 +141,11 @@ class _EncodedFetch(Encoded):
 
 
 class _NoRemotePart(Exception):
-    """The state that precedes the leader's local log cannot be read from the object store."""
+    """The state needed to start at the leader's local log cannot be read from the object store."""
 
 
 class ReplicaFetcher:
-    """Fetches from the broker `leader_id` while `run` runs."""
+    """Replicates partitions from the broker `leader_id`. It fetches for as long as `run` runs."""
 
     def __init__(
         self,
@@ -146,7 +163,8 @@ class ReplicaFetcher:
         self._peer: Peer | None = None
         self._work = asyncio.Event()
         self._closed = False
-        #: Why the leader cannot be fetched from, once that has lasted.
+        #: Why fetches from the leader fail. It is set once the backoff has reached its maximum, and
+        #: cleared by the next successful fetch.
         self.unreachable: str | None = None
         config = node.config
         max_wait_ms = config.get_int("replica.fetch.wait.max.ms")
@@ -164,24 +182,25 @@ class ReplicaFetcher:
     # -- partitions ------------------------------------------------------------------------------
 
     def add(self, hosted: HostedPartition) -> Followed:
-        """Follow a partition in its current leader epoch."""
+        """Start following a partition, for its current leader epoch."""
         followed = Followed(hosted)
         self.partitions[followed.key] = followed
         own = hosted.log
         if not own.epochs and own.end_offset > own.high_watermark:
-            # Without epochs the leader can't tell where this log diverges.
+            # Without leader epochs the leader cannot detect where this log diverges, so keep only
+            # the committed records.
             self._repair(followed, partial(self._truncate, followed, own.high_watermark))
         else:
             self._resume(followed)
         return followed
 
     def remove(self, followed: Followed) -> None:
-        """Stop following; a response that is on its way is ignored."""
+        """Stop following a partition. Its data in a response that is in flight is ignored."""
         self._pause(followed)
         del self.partitions[followed.key]
 
     def close(self) -> None:
-        """End `run`."""
+        """Close the connection, and make `run` return."""
         self._closed = True
         self.disconnect()
         self._work.set()
@@ -203,6 +222,7 @@ class ReplicaFetcher:
             self._session.forgotten[followed.key] = None
 
     def _resume(self, followed: Followed) -> None:
+        """Put a partition into the fetch session, once its log is ready to be reported."""
         hosted = followed.hosted
         if not self._current(followed) or hosted.log.offline is not None:
             return
@@ -223,6 +243,7 @@ class ReplicaFetcher:
         self._node.clock.call_later(delay_ms, partial(self._resume, followed))
 
     def _back_off(self, followed: Followed, failure: str | None = None) -> None:
+        """Pause a partition for a growing delay. `failure` is logged, unless it is a repeat."""
         if not self._current(followed):
             return
         if failure is not None and failure != followed.failure:
@@ -259,11 +280,15 @@ class ReplicaFetcher:
                 await self._node.clock.sleep(delay_ms)
 
     def _restart_session(self) -> None:
-        """The next request is a full one. It names the old session, which the leader then closes."""
+        """Make the next request a full fetch.
+
+        That request still names the old session, so that the leader closes it.
+        """
         self._session.epoch = INITIAL_EPOCH
         self._session.listed.clear()
         self._session.forgotten.clear()
-        # Those that returned records are in `changed` already: they go last, so none starves.
+        # Partitions that returned records are already in `changed`. They go last, so that they
+        # cannot starve the others.
         idle = [each for each in self.partitions.values() if not each.paused]
         last = self._session.changed
         self._session.changed = {each: None for each in idle if each not in last} | last
@@ -303,7 +328,10 @@ class ReplicaFetcher:
             self._restart_session()
 
     def holds_back(self, followed: Followed) -> bool:
-        """Pause a throttled replica that is behind while the rate is exceeded."""
+        """Pause a throttled replica if the rate is exceeded. Returns whether it was paused.
+
+        A replica that is in the ISR or has caught up is never throttled.
+        """
         replica = followed.hosted.replica
         caught_up = 0 <= replica.leader_high_watermark <= followed.hosted.log.end_offset
         if caught_up or replica.node_id in replica.isr:
@@ -316,7 +344,10 @@ class ReplicaFetcher:
     # -- responses -------------------------------------------------------------------------------
 
     def goes_on(self, followed: Followed, data: Fetched) -> bool:
-        """Act on an error or a divergence, or confirm an old log. False if the partition is paused."""
+        """Handle an error, a divergence or a possibly stale log, before records are appended.
+
+        Returns False if the partition was paused.
+        """
         hosted = followed.hosted
         if data.error_code:
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -332,22 +363,24 @@ class ReplicaFetcher:
             offset = truncation_offset(
                 own.epochs, own.end_offset, data.diverging_epoch, data.diverging_end
             )
-            # Compaction can take all records of an epoch, and a copy of that log never learns of it.
+            # Compaction can remove all records of an epoch, and a replica that copies the compacted
+            # log never learns of that epoch. So on a compacted topic, only records beyond the
+            # leader's end of the epoch count as missing there.
             compacted = "compact" in own.config.cleanup_policy
             if self._refuses(followed, max(offset, data.diverging_end) if compacted else offset):
                 return False
             if offset < own.end_offset:
                 self._repair(followed, partial(self._truncate, followed, offset))
             else:
-                self._back_off(followed, "the leader reports a divergence behind this log's end")
+                self._back_off(followed, "the leader reports a divergence beyond this log's end")
             return False
         return not (hosted.log.unconfirmed and self._starts_over(followed, data))
 
     def not_appended(self, followed: Followed, data: Fetched, error: Exception | None) -> None:
-        """Pause a partition whose records had `error`, or had no batch that it could take."""
+        """Pause a partition whose append failed with `error`, or appended nothing (None)."""
         own = followed.hosted.log
         if isinstance(error, Overlap) and own.log_start_offset >= own.end_offset:
-            # The leader's log starts inside its first batch.
+            # This log is empty, and the leader's log start lies inside the leader's first batch.
             self._repair(followed, partial(self._begin_with, followed, error.base_offset, data))
         elif isinstance(error, StorageError):
             self._pause(followed)
@@ -357,15 +390,19 @@ class ReplicaFetcher:
             self._back_off(followed, None if error is None else str(error))
 
     def lacks_space(self, followed: Followed) -> None:
-        """Pause a partition whose disk is too full. `DiskSpace` has logged why."""
+        """Pause a partition whose disk is too full. `DiskSpace` has already logged the reason."""
         self._pause_for(followed, self._max_backoff_ms)
 
     def count_throttled(self, nbytes: int) -> None:
-        """A throttled partition has appended these bytes."""
+        """Count bytes that a throttled partition has appended against the follower throttle."""
         self._rate_limit.record(nbytes, self._node.clock.monotonic_ms())
 
     def _raise_log_starts(self, starts: list[tuple[Followed, int]]) -> None:
-        """Follow the leader's log start, and report it once it is checkpointed."""
+        """Raise each log's start offset to its leader's.
+
+        A new start is reported to the leader only after it is checkpointed, so that it survives a
+        crash.
+        """
         moved: list[tuple[Followed, int]] = []
         for followed, start in starts:
             hosted = followed.hosted
@@ -386,12 +423,15 @@ class ReplicaFetcher:
     # -- truncation ------------------------------------------------------------------------------
 
     def _starts_over(self, followed: Followed, data: Fetched) -> bool:
-        """Whether the log may be an old copy that missed deletes, and is emptied to be copied again."""
+        """Check whether a log found on disk may have missed deletes, and if so start to empty it.
+
+        Returns True if the log will be copied again. `outdated.py` explains the check.
+        """
         own = followed.hosted.log
         try:
             outdated = may_lack_deletes(own, memoryview(data.body)[data.start : data.stop])
         except (CorruptRecord, OSError):
-            return False  # the append meets the same error
+            return False  # the append will hit the same error
         own.unconfirmed = not outdated and own.end_offset < data.high_watermark
         if not (outdated and self._may_copy_anew(followed.hosted, MISSED_DELETES)):
             return False
@@ -399,7 +439,11 @@ class ReplicaFetcher:
         return True
 
     async def _confirm_start(self, followed: Followed) -> None:
-        """Compare a checkpointed log start with the leader's, before a Fetch leads into the ISR."""
+        """Compare a log start that comes only from a checkpoint with the leader's.
+
+        If it is above the leader's, the log is copied again. This runs before the first Fetch,
+        which could bring the replica into the ISR.
+        """
         hosted = followed.hosted
         start = await self._list_offset(followed, EARLIEST)
         if self._current(followed):
@@ -409,8 +453,11 @@ class ReplicaFetcher:
                 await self._truncate(followed, start, full=True)
 
     def _may_copy_anew(self, hosted: HostedPartition, reason: str) -> bool:
-        """Emptying a replica needs two others in sync, or all if there are fewer. Logs either
-        way."""
+        """Whether this replica may be emptied and copied again. Logs `reason` in either case.
+
+        It must be outside the ISR, and two other replicas must be in sync. One is enough if the
+        partition has only one other, or if this log has no records.
+        """
         replica, own = hosted.replica, hosted.log
         needed = min(2, len(replica.replicas) - 1) if own.end_offset > own.bases[0] else 1
         if replica.node_id in replica.isr or len(replica.isr) < needed:
@@ -420,12 +467,15 @@ class ReplicaFetcher:
         return True
 
     def _refuses(self, followed: Followed, offset: int) -> bool:
-        """Whether a cut at `offset` would take committed records without an unclean election. The
-        partition then backs off."""
+        """Whether to refuse a truncation at `offset`, because it would remove committed records.
+
+        An unclean election permits such a truncation. After a refusal the partition backs off.
+        """
         hosted = followed.hosted
         own, committed = hosted.log, hosted.replica.high_watermark
         for hole in reversed(own.damage):
-            # A log that ends in a hole has nothing to keep there, and may not know its last epoch.
+            # A damaged range at the end of the committed records has nothing left to protect. The
+            # log may also not know the leader epoch of that range.
             if hole.end >= committed:
                 committed = min(committed, hole.start)
         offset = max(offset, own.earliest_offset)
@@ -439,7 +489,10 @@ class ReplicaFetcher:
         return followed.refuses > 0
 
     def _repair(self, followed: Followed, work: Callable[[], Awaitable[None]]) -> None:
-        """Pause a partition while `work` runs. Truncations that run together share their syncs."""
+        """Pause a partition, run `work` in a task, and then resume the partition or back off.
+
+        The truncations of different partitions run concurrently, so they can share their syncs.
+        """
 
         async def run() -> None:
             try:
@@ -453,7 +506,7 @@ class ReplicaFetcher:
                     followed, EPOCH_AHEAD % (own.latest_epoch, own.path) if ahead else None
                 )
             else:
-                if not followed.refuses:  # else it has backed off
+                if not followed.refuses:  # after a refusal it is already backing off
                     self._resume(followed)
 
         followed.refuses = 0
@@ -466,7 +519,7 @@ class ReplicaFetcher:
             followed.log_start = followed.hosted.log.earliest_offset
 
     async def _begin_with(self, followed: Followed, base_offset: int, data: Fetched) -> None:
-        """Restart an empty log at the first batch of a response, and take that response."""
+        """Restart an empty log at the response's first batch, and append the response's records."""
         hosted = followed.hosted
         await self._truncate(followed, base_offset, full=True)
         if not self._current(followed):
@@ -482,7 +535,10 @@ class ReplicaFetcher:
         self._raise_log_starts([(followed, data.log_start_offset)])
 
     async def _find_range(self, followed: Followed) -> None:
-        """The leader's log ends below ours, or starts above our end."""
+        """Handle OFFSET_OUT_OF_RANGE: the leader's log ends before this one, or starts after it.
+
+        If neither is so, the cause may be a damaged leader epoch in this log.
+        """
         end = followed.hosted.log.end_offset
         leader_end = await self._list_offset(followed, LATEST)
         if leader_end < end:
@@ -493,12 +549,13 @@ class ReplicaFetcher:
         if leader_start > end:
             await self._truncate(followed, leader_start, full=True)
         elif not await self._cut_flipped_epoch(followed):
-            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)  # no longer; try again
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)  # in range again; back off and retry
 
     async def _cut_flipped_epoch(self, followed: Followed) -> bool:
-        """Whether the log was cut at a batch with a damaged leader epoch, to fetch it again."""
+        """Truncate at a batch with a damaged leader epoch. Returns False if there is none."""
         hosted = followed.hosted
-        if followed.failures.bit_count() > 1:  # the check reads segments, so it gets ever rarer
+        # The check reads segments, so it runs only after 0, 1, 2, 4, 8... failures.
+        if followed.failures.bit_count() > 1:
             return False
         offset = await find_flipped_epoch(self._node, self._peers, hosted.log, followed.epoch)
         if offset is None or not self._current(followed):
@@ -510,7 +567,10 @@ class ReplicaFetcher:
         return True
 
     async def _skip_remote_part(self, followed: Followed) -> None:
-        """Restart the log where the leader's local segments begin, with the state from the store."""
+        """Restart the log where the leader's local segments begin.
+
+        The leader epochs and producer state for the earlier offsets are read from the object store.
+        """
         hosted, read = followed.hosted, self._manager.read_remote_part
         if read is None:
             raise _NoRemotePart(NO_TIERS)
@@ -518,7 +578,7 @@ class ReplicaFetcher:
         epoch = await self._epoch_before(followed, local.offset, local.leader_epoch)
         offsets = range(await self._list_offset(followed, EARLIEST), local.offset)
         if not offsets or local.offset <= hosted.log.end_offset:
-            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)  # no longer; try again
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)  # the offsets have changed; retry
         try:
             remote = await read(hosted, offsets, epoch)
         except KafkaError as error:
@@ -528,7 +588,7 @@ class ReplicaFetcher:
             followed.log_start = hosted.log.earliest_offset
 
     async def _epoch_before(self, followed: Followed, offset: int, epoch: int) -> int:
-        """The leader's epoch of the record before `offset`, which is in `epoch`."""
+        """Ask the leader for the epoch of the record at `offset - 1`. `offset` is in `epoch`."""
         hosted = followed.hosted
         wanted = OffsetForLeaderPartition(hosted.index, followed.epoch, epoch - 1)
         topics = [OffsetForLeaderTopic(hosted.topic, [wanted])]
@@ -548,7 +608,7 @@ class ReplicaFetcher:
         hosted, node = followed.hosted, self._node
         wanted = ListOffsetsPartition(hosted.index, followed.epoch, timestamp)
         request = ListOffsetsRequest(node.node_id, 0, [ListOffsetsTopic(hosted.topic, [wanted])])
-        # Not on the fetch connection, where it would wait behind a parked Fetch.
+        # Use a separate connection: on the fetch connection this would wait behind a parked Fetch.
         peer = self._peers.shared_peer(self.leader_id, "replica-offsets")
         response = await peer.request(request, ListOffsetsResponse)
         for topic in response.topics:

@@ -1,9 +1,12 @@
-"""Tells a damaged leader epoch from metadata that went back in time.
+"""Distinguishes a corrupted leader epoch in a log from metadata that went back in time.
 
-No checksum covers a batch's leader epoch, and recovery cannot check that of a segment's last batch. A
-follower that has taken up an epoch beyond the metadata's cannot fetch. But after a restore of the
-metadata such an epoch is real, and this log may be the only one with its records. So the epoch counts
-as damaged only if a single batch has it, and another replica has the same records from there on.
+No checksum covers a batch's leader epoch, and recovery cannot check the epoch of a segment's last
+batch. So corruption can give a follower an epoch above the metadata's, and such a follower cannot
+fetch. Truncating the log would fix that.
+
+But after a restore of the metadata such an epoch is real, and this log may hold the only copy of
+its records. So the epoch counts as damaged only if a single batch has it, and another replica has
+the same records from that batch on.
 """
 
 from __future__ import annotations
@@ -21,14 +24,18 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
     from barnabas.server.replicas.peers import BrokerPeers
 
-#: No restore sets the metadata back by so many epochs. Uncommitted records then need no other copy.
+#: No restore sets the metadata back by this many epochs. If the log is this far ahead, its
+#: uncommitted records may be truncated even if no other replica has them.
 IMPOSSIBLE_LEAD: Final = 1 << 16
 
 
 async def find_flipped_epoch(
     node: NodeContext, peers: BrokerPeers, log: Log, leader_epoch: int
 ) -> int | None:
-    """The offset of the batch whose epoch is above `leader_epoch`, if the log can be cut there."""
+    """Find the one batch whose epoch is above `leader_epoch`, and return its offset.
+
+    Returns None unless the log can safely be truncated at that offset.
+    """
     ahead = [start for epoch, start in log.epochs.entries() if epoch > leader_epoch]
     if len(ahead) != 1 or log.stored_offset < log.end_offset:
         return None
@@ -61,7 +68,7 @@ def _epoch(batch: IntactBatch) -> int:
 
 
 async def _are_copied(reader: PeerReader, own: list[IntactBatch]) -> bool:
-    """Whether other replicas have these batches, whatever their epochs."""
+    """Whether other replicas have the same batches. Leader epochs are not compared."""
     while own:
         copied = await reader.read(own[0].base, own[-1].last + 1)
         if copied is None or not copied.batches:

@@ -1,9 +1,21 @@
 """`Handover`: a running broker that cannot serve its partitions gives them to other replicas.
 
-The controller only sees heartbeats. Three faults leave those intact, so the broker has to notice them
-itself: its disk hangs, its disk is full, or its followers cannot reach it.
+The controller sees only heartbeats. Three faults do not stop heartbeats, so the broker has to
+detect them itself. It then withdraws the affected replicas (`withdrawals.py`), and the controller
+elects other leaders.
 
-Time is counted in timer ticks, so a process that was frozen sees one tick and no false fault.
+- The disk hangs for `barnabas.disk.stall.timeout.ms`. Every replica that has another one in its ISR
+  is withdrawn until the disk responds.
+- The disk is full. The broker gives up the leadership of partitions whose ISR is larger than the
+  minimum.
+- The followers cannot reach this broker. It gives up the leadership of a partition when all
+  possible successors are *silent*, which means that their Fetch is overdue, and there is evidence
+  that they are alive.
+
+Time is counted in timer ticks, not by the clock. A process that was frozen then sees a single tick,
+and does not mistake its own pause for a fault.
+
+Leader changes that the controller plans are a different matter: see `controller/handover.py`.
 """
 
 from __future__ import annotations
@@ -33,19 +45,22 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 TICK_MS: Final = 500
-#: A follower is silent when its next Fetch is this late. It is above the default of
-#: `barnabas.disk.stall.timeout.ms`: a follower that is late because of its own disk leaves first.
+#: A follower counts as silent when its next Fetch is this late. The value is above the default of
+#: `barnabas.disk.stall.timeout.ms`, so a follower whose own disk hangs leaves the ISR before its
+#: leader reacts.
 SILENT_MS: Final = 4_500
-#: The controller gets this much on top of a session to fence a broker that is really gone.
+#: The time that the controller is allowed, beyond the session timeout, to fence a dead broker.
 FENCING_MS: Final = 2_500
 #: Ticks between scans of the partitions while a fault lasts.
 SCAN_TICKS: Final = 2
+#: Ticks between scans of the partitions while a disk is full.
 FULL_TICKS: Final = 6
+#: How long a silent follower has to respond to a probe.
 PROBE_MS: Final = 1_000
 
 
 class Handover:
-    """Watches the writer and the followers' fetches; `tick` is called every `TICK_MS`."""
+    """Watches this broker's disks and its followers' fetches. Call `tick` every `TICK_MS`."""
 
     def __init__(
         self,
@@ -64,40 +79,41 @@ class Handover:
         self._withdrawals = manager.withdrawals
         self._stall_limit_ms = node.config.get_int(DISK_STALL_MS)
         self._ticks = 0
-        #: For how long each write or sync has been under way, and the longest of these times.
+        #: How long each running write or sync has taken so far. `_job_ms` is the longest of these
+        #: times.
         self._jobs_ms: dict[object, int] = {}
         self._job_ms = 0
         self._stalled = False
-        #: By broker that should fetch from this one: for how long its Fetch has been due.
+        #: How overdue each follower's next Fetch is, by broker id. Negative if it is not due yet.
         self._late_ms: dict[int, int] = {}
         self._controller_epoch = -1
         self._controller_ms = 0
         self._probing = False
-        #: Partitions that were given away for lack of space, with their log ends then.
+        #: Partitions that were handed over for lack of space, with their end offsets at that time.
         self._no_space: dict[HostedPartition, int] = {}
-        #: Times that partitions were given away because no follower reached this broker.
+        #: How many times partitions were handed over because no follower could reach this broker.
         self.unreachable_total = 0
-        #: The followers of the last such time, until one of them has fetched from here again.
+        #: The silent followers of the latest such handover. Cleared when one of them fetches again.
         self.unreachable_for: tuple[int, ...] = ()
 
     @property
     def stalled_ms(self) -> int:
-        """How long a write or sync of the logs has been hanging; 0 below the limit."""
+        """How long a write or sync of the logs has been hanging; 0 until the stall timeout."""
         return self._job_ms if self._stalled else 0
 
     def fetched(self, follower_id: int, max_wait_ms: int) -> None:
-        """A follower's Fetch has arrived, and may be parked for `max_wait_ms`."""
+        """Note that a follower's Fetch has arrived. It may be parked for `max_wait_ms`."""
         if follower_id in self._late_ms:
             self._late_ms[follower_id] = -max(max_wait_ms, 0)
         if follower_id in self.unreachable_for:
             self.unreachable_for = ()
 
     def expect(self, follower_id: int) -> None:
-        """This broker leads a partition that `follower_id` has to fetch."""
+        """Start expecting fetches from `follower_id`, which follows a partition that is led here."""
         self._late_ms.setdefault(follower_id, -TICK_MS)
 
     def tick(self) -> None:
-        """Count, and hand over what has to be."""
+        """Advance the tick counters, and hand over the partitions that a fault affects."""
         self._ticks += 1
         if self._node.image.features.version >= MV_DIRECTORY_ASSIGNMENT:
             self._watch_disk()
@@ -124,7 +140,7 @@ class Handover:
         if not before_ms:
             log.error(
                 "a write or sync on the disk of %s has been hanging for %.0f s; until it ends "
-                "this broker leaves to other replicas: %s",
+                "this broker leaves these partitions to other replicas: %s",
                 ", ".join(home.path for home in self._logs.directories),
                 self.stalled_ms / 1000,
                 name_partitions((each.topic, each.index) for each in leaving) or "nothing",
@@ -132,7 +148,8 @@ class Handover:
         for hosted in leaving:
             self._withdrawals.begin(hosted, Cause.STALLED)
         for key, _, partition in self._manager.own_partitions():
-            # Only as the leader: then the replicas leave one by one, and the last one stays.
+            # A replica that is not open yet withdraws only if it leads. So if all brokers stall,
+            # the replicas leave the ISR one at a time, and the last one stays.
             leads = partition.leader == self._node.node_id and len(partition.isr) > 1
             if leads and self._manager.partitions.opened(*key) is None:
                 self._withdrawals.until_open(key)
@@ -145,8 +162,11 @@ class Handover:
     # -- a disk that is full ---------------------------------------------------------------------
 
     def _watch_space(self) -> None:
-        """A partition is handed over again only if it has grown since, which shows that some broker
-        had space. So leadership rotates at most once when all disks are full."""
+        """Give up the leadership of partitions whose disk is full.
+
+        A partition is handed over again only if it has grown since the last time, which shows that
+        some broker had space. So when all disks are full, leadership rotates at most once.
+        """
         if not any(home.volume.full for home in self._logs.directories):
             self._no_space.clear()
             return
@@ -156,7 +176,7 @@ class Handover:
                 own.volume.full
                 and replica.is_leader
                 and len(replica.isr) > own.config.min_insync_replicas
-                and not hosted.topic.startswith("__")  # coordinators write into the reserve
+                and not hosted.topic.startswith("__")  # internal topics may use the disk reserve
                 and self._no_space.get(hosted, -1) < own.end_offset
             ):
                 self._no_space[hosted] = own.end_offset
@@ -184,7 +204,11 @@ class Handover:
         return {follower for follower, late_ms in self._late_ms.items() if late_ms >= silent_ms}
 
     def _deserted(self) -> dict[HostedPartition, list[int]]:
-        """Led partitions whose possible successors are all silent, with those successors."""
+        """The partitions led here whose possible successors are all silent, with those successors.
+
+        The successors are the other ISR members or, if there are none, the ELR members on active
+        brokers.
+        """
         node, silent = self._node, self._silent()
         found: dict[HostedPartition, list[int]] = {}
         followers: set[int] = set()
@@ -205,13 +229,18 @@ class Handover:
         return found
 
     async def _hand_over(self, deserted: dict[HostedPartition, list[int]]) -> None:
-        """Silence alone proves nothing: a follower may be dead and not fenced yet."""
+        """Give up the leadership of the `deserted` partitions whose successors prove to be alive.
+
+        Silence alone proves nothing, because a follower may be dead and not yet fenced. So one
+        successor must respond to a probe, or two must have outlived their sessions unfenced. The
+        controller must also confirm this leader's ISR.
+        """
         try:
             suspects = sorted({each for successors in deserted.values() for each in successors})
             answers = await asyncio.gather(*map(self._answers, suspects))
             alive = {each for each, answer in zip(suspects, answers, strict=True) if answer}
-            # The controller's session may be longer than this broker's setting: one that has outlived
-            # it is not enough.
+            # One follower that has outlived its session is not enough evidence, because the
+            # controller's session timeout may be longer than this broker's setting.
             unfenced = set(filter(self._outlived_session, suspects))
             proven = {
                 hosted: successors
@@ -237,7 +266,10 @@ class Handover:
             self._withdrawals.begin(hosted, Cause.CANNOT_LEAD)
 
     def _outlived_session(self, follower_id: int) -> bool:
-        """Whether one controller has had the time to fence it since it fell silent."""
+        """Whether a follower has been silent for so long that it would be fenced if it were dead.
+
+        Only the time under the current controller counts.
+        """
         config = self._node.config
         known = self._node.image.cluster.brokers.get(follower_id)
         short = known is not None and SHORT_HEARTBEATS in known.features
@@ -246,6 +278,7 @@ class Handover:
         return watched_ms >= session_ms + FENCING_MS + self._node.slowness.grace_ms
 
     async def _answers(self, follower_id: int) -> bool:
+        """Whether a follower responds to an ApiVersions request within `PROBE_MS`."""
         try:
             peer = self._peers.peer(follower_id, "follower-probe")
         except KafkaError:

@@ -1,12 +1,14 @@
-"""`Healer`: what a broker does about a damaged log, from the first sign to its repair.
+"""`Healer`: handles a broker's damaged logs, from the detection of the damage to its repair.
 
-The replica leaves the lead and the ISR if another one is in sync, and is repaired. If no replica has the
-lost offsets it comes back as it is: it is no worse than the others, and readers get an error at those
-offsets. The repair is tried again for as long as the damage is there.
+If another replica is in sync, the damaged replica first withdraws (`withdrawals.py`): it gives up
+its leadership and leaves the ISR. It returns after the first attempt at a repair (`repair.py`),
+even if no replica could supply the lost offsets. It is then no worse than the others, and readers
+get an error at those offsets. The repair is retried for as long as the damage remains.
 
-Files that were copied while their node ran do not fit together: a checkpoint may promise records that the
-segments do not have yet. Nobody can supply those to an only replica, so they are reported and given up
-before the partition is first served.
+A *torn copy* is a special case. Files that were copied while their node was running may not match
+each other: a checkpoint may promise records that the copied segments lack. If the partition has
+only this replica, nothing can supply those records. They are reported and given up before the
+partition is first served.
 """
 
 from __future__ import annotations
@@ -35,35 +37,35 @@ log = logging.getLogger("barnabas.server")
 
 FIRST_RETRY_MS: Final = 500
 LAST_RETRY_MS: Final = 8_000
-#: Offsets count as lost after this many consecutive attempts in which every replica answered and
-#: none had a copy. One is too few: a follower learns the high watermark late.
+#: Offsets count as lost after this many consecutive attempts in which every replica responded and
+#: none had a copy. One attempt is too few, because a follower learns the high watermark late.
 PROOFS: Final = 3
 
 NO_COPY: Final = (
     "%s-%d is damaged, and no replica has a good copy: %s. Readers get CORRUPT_MESSAGE there. Restore "
     "the files from a backup, or give the offsets up: set unclean.leader.election.enable=true on the "
-    "topic until this log says so"
+    "topic until the broker logs that it has given them up"
 )
 NOT_IN_COPY: Final = (
     "%s-%d lacks offsets %d to %d, which are not in the copy of the files that this node runs on. "
-    "Consumers go on behind them"
+    "Consumers skip those offsets"
 )
 
 
 class Case:
-    """One damaged log."""
+    """The state of the attempts to repair one damaged log."""
 
     def __init__(self) -> None:
-        #: Consecutive attempts in which every replica answered and none had a copy.
+        #: Consecutive attempts in which every replica responded and none had a copy.
         self.proofs = 0
-        #: Brokers that may have a copy, and did not answer the last attempt.
+        #: Brokers that may have a copy, but did not respond in the last attempt.
         self.awaited: tuple[int, ...] = ()
         self.attempts = 0
         self.due_ms = 0
 
     @property
     def no_copy(self) -> bool:
-        """Whether it needs an operator."""
+        """Whether the offsets count as lost on every replica, so that an operator has to act."""
         return self.proofs >= PROOFS
 
 
@@ -78,16 +80,18 @@ class Healer:
         self.scrubber = Scrubber(manager.logs, rate, interval_ms, self.found)
         self.cases: dict[Log, Case] = {}
         self.repaired_segments = 0
-        #: What this process has given up because a copy lacked it, by partition.
+        #: The offset ranges that this process has given up because a torn copy lacked them, by
+        #: partition name.
         self.not_in_copy: dict[str, list[Damage]] = {}
-        #: The highest leader epoch before the node last started on copied or old files; -1 if it never has.
+        #: The highest leader epoch from before the node's last start on copied or old files, or -1
+        #: if it has never started on such files.
         self.copied_epoch = -1
         manager.give_up_for_copy = self._give_up_for_copy
         self._news = Signal(node.clock)
         self._running = False
 
     def start(self) -> None:
-        """Begin to scrub, and take up what loading has found."""
+        """Start the scrubber, and queue the logs that were found damaged when they were opened."""
         self._running = True
         self._manager.logs.on_damage = self.found
         self._node.spawn(self.scrubber.run())
@@ -97,19 +101,19 @@ class Healer:
                 self.found(own)
 
     def stop(self) -> None:
-        """Begin nothing more."""
+        """Ignore further calls of `suspect`."""
         self._running = False
 
     def suspect(self, own: Log, offset: int) -> None:
-        """A read at `offset` went wrong: check its segment now."""
+        """Check the segment that holds `offset` now, because a read there went wrong."""
         if self._running and (segment := self.scrubber.suspect(own, offset)) is not None:
             self._node.spawn(self.scrubber.examine(own, segment))
 
     def found(self, own: Log) -> None:
-        """A log has new damage."""
+        """Report new damage in a log, withdraw the replica if possible, and schedule a repair."""
         self.cases[own] = Case()
         if self._is_torn_copy(own):
-            self._news.fire()  # the attempt opens the partition, which reports it
+            self._news.fire()  # the attempt will open the partition, which reports the loss
             return
         more = f", and in {len(own.damage) - 1} more places" if len(own.damage) > 1 else ""
         log.error("%s-%d is damaged: %s%s", own.topic, own.partition, own.damage[0], more)
@@ -117,7 +121,11 @@ class Healer:
         self._news.fire()
 
     def _is_torn_copy(self, own: Log) -> bool:
-        """Whether this only replica has not been led since a copy, and merely lacks ends of segments."""
+        """Whether a log's damage is explained by a copy of a running node's files.
+
+        The log must be the partition's only replica, must not have been led since the copy, and may
+        lack only the ends of segments.
+        """
         partition = self._node.image.topics.partition(own.topic, own.partition)
         return (
             partition is not None
@@ -131,7 +139,10 @@ class Healer:
         )
 
     async def _give_up_for_copy(self, own: Log) -> None:
-        """After a failure the damage stays, and is treated like any other."""
+        """Give up the offsets that a torn copy lacks, so that consumers can read past them.
+
+        If this fails, the damage stays and is treated like any other.
+        """
         if not self._is_torn_copy(own):
             return
         repair = Repair(
@@ -193,7 +204,7 @@ class Healer:
             hosted.changed()
 
     async def _run(self, own: Log, repair: Repair) -> bool:
-        """Whether the repair has run to its end."""
+        """Run a repair and handle its errors. Returns False if it was interrupted or failed."""
         logs = self._manager.logs
         try:
             await repair.run()

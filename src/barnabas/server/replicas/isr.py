@@ -1,4 +1,21 @@
-"""`IsrManager`: sends the leader's ISR proposals to the controller, many in one AlterPartition."""
+"""`IsrManager`: sends the leader's ISR proposals to the controller, many in one AlterPartition.
+
+Only the controller can change an ISR. The leader's `Replica` (`datapath/state/replica.py`) proposes
+a change by setting `proposed_isr`, for example when a follower has caught up or has lagged for
+`replica.lag.time.max.ms`. A partition has at most one proposal at a time.
+
+| outcome                       | what happens to `proposed_isr`                            |
+|-------------------------------|-----------------------------------------------------------|
+| accepted                      | cleared; the ISR and partition epoch are the response's   |
+| refused (`_REFUSED`)          | cleared; the ISR is unchanged                             |
+| outdated (`_OUTDATED`)        | kept until the metadata brings the partition's new state  |
+| no response, or another error | kept, and the proposal is sent again after a backoff      |
+| newer metadata arrives first  | cleared by `Replica.apply`; the response is ignored       |
+
+While a proposal is open, the high watermark waits for the members of both the old and the proposed
+ISR (KIP-497). The controller may hold either one, and could elect any of its members. That is why a
+proposal is never cleared while its outcome is unknown.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +45,10 @@ RETRY_FIRST_MS: Final = 50
 RETRY_LAST_MS: Final = 1_000
 CONFIRM_MS: Final = 1_000
 
-#: The proposal did not take effect.
+#: Errors that show that the proposal did not take effect.
 _REFUSED: Final = (ErrorCode.OPERATION_NOT_ATTEMPTED, ErrorCode.INELIGIBLE_REPLICA)
-#: The controller has a newer state, which may include the proposal: the metadata log will say.
+#: Errors that show that the controller has a newer state. That state may include the proposal, so
+#: the leader waits for it to arrive in the metadata log.
 _OUTDATED: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.UNKNOWN_TOPIC_ID,
@@ -48,7 +66,7 @@ class _Proposal(NamedTuple):
 
     @property
     def stands(self) -> bool:
-        """Whether nothing has overtaken it."""
+        """Whether this is still the partition's open proposal, for the same partition epoch."""
         replica = self.hosted.replica
         same = replica.proposed_isr == self.isr
         return (
@@ -57,7 +75,7 @@ class _Proposal(NamedTuple):
 
 
 class IsrManager:
-    """One request is in flight at a time; proposals made meanwhile share the next."""
+    """Sends ISR proposals, one request at a time. Proposals made meanwhile share the next one."""
 
     def __init__(self, node: NodeContext, channel: ControllerChannel, digest: Digest) -> None:
         self._node = node
@@ -68,7 +86,7 @@ class IsrManager:
         self.expands = self.shrinks = self.failures = 0
 
     def propose(self, hosted: HostedPartition) -> None:
-        """Send the `proposed_isr` of a partition."""
+        """Queue a partition's `proposed_isr` to be sent to the controller."""
         isr = hosted.replica.proposed_isr
         assert isr is not None
         data = self._describe(hosted, isr)
@@ -78,8 +96,11 @@ class IsrManager:
             self._node.spawn(self._send_all())
 
     async def confirm(self, hosted: HostedPartition) -> bool:
-        """Whether a working controller agrees right now with this leader's ISR, and considers all
-        its members alive. Changes nothing."""
+        """Whether the controller agrees with this leader's ISR, and sees its members as alive.
+
+        This proposes the current ISR, so it changes nothing. It returns False if no controller
+        responds within `CONFIRM_MS`.
+        """
         node = self._node
         topics = [TopicData(hosted.topic_id, [self._describe(hosted, hosted.replica.isr)])]
         request = AlterPartitionRequest(node.node_id, node.broker_epoch, topics)
@@ -123,7 +144,7 @@ class IsrManager:
             self._sending = False
 
     async def _send(self, batch: dict[tuple[bytes, int], _Proposal]) -> None:
-        """Leaves in `batch` what has to be sent again."""
+        """Send one request. The proposals that have to be sent again remain in `batch`."""
         node = self._node
         topics: dict[bytes, list[PartitionData]] = {}
         for (topic_id, _), proposal in batch.items():
@@ -142,7 +163,7 @@ class IsrManager:
                     del batch[key]
 
     def _settle(self, proposal: _Proposal, result: answered.PartitionData) -> bool:
-        """False when the outcome is still open."""
+        """Apply the controller's result for a proposal. Returns False if it must be sent again."""
         hosted, code = proposal.hosted, result.error_code
         replica = hosted.replica
         self.failures += code != ErrorCode.NONE
@@ -158,7 +179,7 @@ class IsrManager:
             replica.isr_accepted(tuple(result.isr), result.partition_epoch)
             self.note_change(hosted, before, proposal.isr)
             hosted.progress()
-            hosted.wake_followers()  # another one may be waiting to join
+            hosted.wake_followers()  # another follower may be waiting to join
         return True
 
     def note_change(

@@ -1,8 +1,9 @@
-"""Signs that a log which was found on disk cannot be continued from its leader's.
+"""Detects a follower's log that is too stale to be continued from the leader's.
 
-Catching up only adds records at the end. It does not bring back a tombstone that compaction has
-removed meanwhile, and it does not correct a log start that a damaged checkpoint gave. Such a replica
-would serve deleted keys once it leads, or make its followers delete records.
+Catching up only adds records at the end. It does not bring back a tombstone that the leader's
+compaction has removed meanwhile, and it does not correct a log start that came from a damaged
+checkpoint. If such a replica became the leader, it would serve deleted keys or make its followers
+delete records. So the fetcher empties it and copies it again.
 """
 
 from __future__ import annotations
@@ -23,7 +24,12 @@ MISSED_DELETES: Final = (
 
 
 def may_lack_deletes(own: Log, records: Buffer) -> bool:
-    """Judge a log by the `records` that follow it at its leader. Raises `CorruptRecord`, `OSError`."""
+    """Whether the compacted log `own` may have missed tombstones that its leader has removed.
+
+    `records` are the leader's batches from this log's end on. The answer is yes if they have been
+    compacted, and this log's newest record is older than `delete.retention.ms`. Raises
+    `CorruptRecord`, `OSError`.
+    """
     if "compact" not in own.config.cleanup_policy or not _was_compacted(own.end_offset, records):
         return False
     stamps = (load_max_timestamp(each, own.pool, pread_blocking) for each in own.segments[::-1])
@@ -32,7 +38,7 @@ def may_lack_deletes(own: Log, records: Buffer) -> bool:
 
 
 def _was_compacted(offset: int, records: Buffer) -> bool:
-    """Whether offsets from `offset` on are missing in `records`."""
+    """Whether `records`, which should begin at `offset`, have gaps in their offsets."""
     for _, header in iter_batches(memoryview(records)):
         if header.base_offset > offset or header.records_count <= header.last_offset_delta:
             return True

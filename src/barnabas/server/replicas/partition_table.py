@@ -1,4 +1,4 @@
-"""`Partitions`: the table of this node's open partitions, which opens others on first use."""
+"""`Partitions`: the table of this node's open partitions. It opens a partition on first use."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 Found = HostedPartition | ErrorCode | None
-"""The partition; the error a client gets for it; or `None`: it is here and has to be opened."""
+"""The result of a lookup: the partition, or the error for the client.
+
+`None` means that the partition belongs to this node but is not open yet.
+"""
 
 
 class Partitions:
-    """All open partitions of this node, by topic name. Others are opened on first use.
+    """All open partitions of this node, by topic name and index.
 
-    `locate` says whether a partition belongs here (NONE) or which error a client gets; `load` opens
-    its log, or raises `KafkaError`.
+    `locate` returns NONE if a partition belongs to this node, and otherwise the error for the
+    client. `load` opens a partition's log, or raises `KafkaError`.
     """
 
     def __init__(
@@ -32,12 +35,12 @@ class Partitions:
         self.on_drop: Callable[[HostedPartition], None] = lambda _: None
         #: The open partitions by topic and index. The data path looks here before it calls `get`.
         self.by_topic: dict[str, dict[int, HostedPartition]] = {}
-        #: Those at which an acknowledgement has waited since the last `expire`.
+        #: The partitions on which an acknowledgement has been waiting since the last `expire`.
         self._awaited: dict[HostedPartition, None] = {}
         self._opening: dict[tuple[str, int], asyncio.Future[None]] = {}
         self._broken: dict[tuple[str, int], ErrorCode] = {}
-        #: Dropped while being opened: a failure of that attempt must not mark a successor as
-        #: broken.
+        #: Partitions that were dropped while they were being opened. If that attempt fails, it must
+        #: not mark a new partition of the same name as broken.
         self._dropped: set[tuple[str, int]] = set()
 
     def __iter__(self) -> Iterator[HostedPartition]:
@@ -47,19 +50,19 @@ class Partitions:
         return sum(map(len, self.by_topic.values()))
 
     def opened(self, topic: str, index: int) -> HostedPartition | None:
-        """The partition if it is open already."""
+        """The partition if it is already open, otherwise None."""
         hosted = self.by_topic.get(topic)
         return None if hosted is None else hosted.get(index)
 
     def get(self, topic: str, index: int) -> Found:
-        """The partition without waiting."""
+        """Look up a partition without opening it. Returns None if it needs `open`."""
         hosted = self.opened(topic, index)
         if hosted is not None:
             return hosted
         return self._locate(topic, index) or self._broken.get((topic, index))
 
     async def open(self, topic: str, index: int) -> HostedPartition | ErrorCode:
-        """The partition, opened if need be."""
+        """Return the partition, opening it if necessary, or the error for the client."""
         key = (topic, index)
         while (opening := self._opening.get(key)) is not None:
             await asyncio.shield(opening)
@@ -70,7 +73,8 @@ class Partitions:
         try:
             hosted = await self._load(topic, index)
         except KafkaError as error:
-            # Not tried again with every request: until a restart, or until it is recreated.
+            # Remember the failure, so that not every request tries again. `retry` and `drop` clear
+            # it.
             if key not in self._dropped:
                 self._broken[key] = error.code
             return error.code
@@ -109,13 +113,16 @@ class Partitions:
             hosted.stop(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     def progress(self) -> None:
-        """Complete the acknowledgements that have only waited for the lease."""
+        """Complete the acknowledgements that were waiting only for the broker's lease.
+
+        This is called when the lease (`datapath/state/lease.py`) is held again.
+        """
         for hosted in list(self._awaited):
             if hosted.waiting:
                 hosted.progress()
 
     def expire(self, now_ms: int) -> None:
-        """Answer acknowledgements that ran out of time. Idle partitions cost nothing."""
+        """Fail the acknowledgements that have timed out. Idle partitions are not visited."""
         for hosted in list(self._awaited):
             if hosted.waiting:
                 hosted.expire(now_ms)

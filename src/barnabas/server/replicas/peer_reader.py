@@ -1,8 +1,10 @@
-"""`PeerReader`: reads committed batches of one partition from its other replicas, whatever their role.
+"""`PeerReader`: reads a partition's committed batches from its other replicas, leader or not.
 
-It fetches with Kafka's replica id for debugging, which Apache Kafka's brokers answer too. Nothing is
-believed unchecked: a batch needs a right checksum, and the leader epoch that this log has for its offset.
-The log may not know of epochs that began at damaged offsets, so any up to the next known one passes there.
+It fetches with Kafka's debugging replica id, which Apache Kafka's brokers serve too. Every batch is
+verified. It must have a valid checksum, and the leader epoch that the local log has for its offset.
+
+The local log may not know of epochs that began inside a damaged range. In such a range, any epoch
+up to the next known one is accepted.
 """
 
 from __future__ import annotations
@@ -30,11 +32,15 @@ if TYPE_CHECKING:
 
 FETCH_BYTES: Final = 1 << 20
 TIMEOUT_MS: Final = 10_000
+#: Errors that show that a replica is running but does not have the offsets.
 _LACKS: Final = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 class Copied(NamedTuple):
-    """All that the partition has from the offset asked for up to `end`."""
+    """The result of a read: all batches from the requested offset up to `end`.
+
+    `source` is the broker that sent them.
+    """
 
     batches: list[IntactBatch]
     end: int
@@ -42,9 +48,10 @@ class Copied(NamedTuple):
 
 
 class PeerReader:
-    """For one attempt at a repair: a broker that has not answered is not asked again.
+    """Reads from the other replicas during one repair attempt.
 
-    With `any_epoch` the batches' leader epochs are not compared with this log's.
+    A broker that fails to respond is not tried again. With `any_epoch`, the batches' leader epochs
+    are not compared with the local log's.
     """
 
     def __init__(
@@ -60,13 +67,15 @@ class PeerReader:
         if known is not None:
             ranked = dict.fromkeys((known.leader, *known.isr, *known.replicas))
             self._others = [r for r in ranked if r in known.replicas and r != node.node_id]
-        #: Replicas that are down or gave no usable answer. They may have what is missing.
+        #: Replicas that are down or sent no usable response. They may still have the missing
+        #: batches.
         self.away = {r for r in self._others if not node.image.cluster.active(r)}
 
     async def read(self, offset: int, stop: int) -> Copied | None:
-        """Some batches from `offset` on, all below `stop`; None if no replica has them.
+        """Read some batches from `offset` on, all below `stop`; None if no replica has them.
 
-        Without compaction a gap may be the source's own loss. It counts only if all replicas have it.
+        On a topic without compaction, a gap in a replica's offsets may mean that it has lost
+        records too. So a gap is accepted only if all other replicas have one there.
         """
         gaps: list[Copied] = []
         for broker_id in self._others:
@@ -75,7 +84,7 @@ class PeerReader:
                 continue
             below = [batch for batch in batches if batch.last < stop]
             if len(below) < len(batches) and batches[len(below)].base < stop:
-                continue  # it has another batch across `stop`: not this log's history
+                continue  # one of its batches spans `stop`, so its history differs from ours
             copied = Copied(below, below[-1].last + 1 if below else stop, broker_id)
             if self._compacted or batches[0].base <= offset:
                 return copied
@@ -110,7 +119,7 @@ class PeerReader:
             self.away.add(broker_id)
             return []
         if log.config.remote_storage and not data.records and offset < data.high_watermark:
-            self.away.add(broker_id)  # it still waits for the object store
+            self.away.add(broker_id)  # it is still waiting for the object store
         return self._verified(memoryview(data.records or b""), offset)
 
     def _latest(self, offset: int) -> int:
@@ -120,7 +129,11 @@ class PeerReader:
         return log.epochs.epoch_for_offset(max(ends, default=offset))
 
     def _verified(self, view: memoryview, offset: int) -> list[IntactBatch]:
-        """The batches up to the first that is bad, or that follows a gap without compaction."""
+        """The verified batches at the start of `view`.
+
+        The list ends before the first invalid batch, and before a gap if the topic is not
+        compacted.
+        """
         log = self._log
         found: list[IntactBatch] = []
         try:
@@ -128,7 +141,7 @@ class PeerReader:
                 base, last, size = header.base_offset, header.last_offset, header.size
                 expected = log.epochs.epoch_for_offset(base)
                 latest = log.latest_epoch if self._compacted or expected < 0 else self._latest(base)
-                # Only where the log starts can a batch begin below the offset asked for.
+                # A batch may begin below the requested offset only at the start of the log.
                 lowest = log.bases[0] if offset == log.log_start_offset and not found else offset
                 if (
                     not (lowest <= base <= last and last >= offset)
@@ -140,5 +153,5 @@ class PeerReader:
                 found.append(IntactBatch(base, last, view[position : position + size]))
                 offset = last + 1
         except CorruptRecord:
-            pass  # the next replica is asked for the rest
+            pass  # keep the batches so far; a later read fetches the rest
         return found

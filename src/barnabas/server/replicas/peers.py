@@ -8,7 +8,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 
 class BrokerPeers:
-    """Shared connections exist only between `open` and `close`."""
+    """Creates connections to other brokers, and keeps the shared ones between `open` and `close`."""
 
     def __init__(self, node: NodeContext, connector: Connector) -> None:
         self._node = node
@@ -34,8 +34,11 @@ class BrokerPeers:
         return self._connector.peer(listener, endpoint.host, endpoint.port, purpose=purpose)
 
     def shared_peer(self, broker_id: int, purpose: str) -> Peer:
-        """The one connection to a broker for `purpose`. It is closed when that broker is fenced, so
-        no request waits for a frozen process. Raises `KafkaError`."""
+        """The shared connection to a broker for `purpose`. Raises `KafkaError`.
+
+        The connection is closed when that broker is fenced, so that no request keeps waiting for a
+        frozen process.
+        """
         if not self._open:
             raise KafkaError(ErrorCode.BROKER_NOT_AVAILABLE)
         key = (broker_id, purpose)

@@ -1,7 +1,11 @@
-"""A limit on the producers that all partitions of a node remember together.
+"""Limits the producer state that all partitions of a node keep together.
 
-A producer's state is never dropped early, because its retries would then be written twice. At the
-limit, new producers are refused instead.
+An *entry* is the state of one producer on one partition. An entry is never dropped early, because
+that producer's retries would then be written twice. At the limit, new producers are refused
+instead.
+
+A *stranger* is an entry for a producer id that the cluster never issued, or that the partition
+knows only from a WriteTxnMarkers request. Strangers may use only a small part of the limit.
 """
 
 from __future__ import annotations
@@ -19,25 +23,29 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
 
-#: The inverse share of entries that may be strangers: producer ids that the cluster never issued,
-#: or that a partition knows only from a WriteTxnMarkers request.
+#: Strangers may take up one in this many entries of the limit.
 STRANGERS_SHARE: Final = 50
-#: Counting takes milliseconds; it is done only at a limit, and no more often than this.
+#: The least time between two recounts of the entries. A recount takes milliseconds, so it is done
+#: only when a limit is reached.
 RECOUNT_MS: Final = 10_000
-#: For this long after a refusal, a new producer must begin with sequence 0. A partition accepts any
-#: sequence from an unknown producer, and a second batch must not overtake the refused first.
+#: For this long after a refusal, a new producer must begin with sequence 0. Otherwise a partition
+#: accepts any sequence from an unknown producer, and a second batch could overtake the refused
+#: first one.
 IN_ORDER_MS: Final = 30_000
 
 
 class ProducerStateLimit:
-    """An entry is one producer on one partition. Between two counts their number only grows."""
+    """Counts the entries on a node, and decides whether a new one may be added.
+
+    The count only grows, until a recount finds out which entries have expired.
+    """
 
     def __init__(self, node: NodeContext, partitions: Partitions) -> None:
         self._node = node
         self._partitions = partitions
         limit = node.config.get_int(PRODUCERS_MAX)
         self._strangers: set[tuple[str, int, int]] = set()
-        """Topic, partition, producer id."""
+        """The strangers, as (topic, partition, producer id)."""
         self._recount_ms = self._any_sequence_ms = node.clock.monotonic_ms()
         limit_log = LimitLog(
             node.clock,
@@ -48,7 +56,7 @@ class ProducerStateLimit:
         self._allowance = Allowance(limit, limit_log.note, -(-limit // STRANGERS_SHARE))
 
     def watch(self, hosted: HostedPartition) -> None:
-        """A partition is opened, with whatever its log holds."""
+        """Count the entries of a partition that has just been opened, and limit its new ones."""
         producers = hosted.log.producers
         self._allowance.total += producers.entries
         producers.admit = partial(self._admit_batch, hosted.topic, hosted.index)
@@ -65,11 +73,13 @@ class ProducerStateLimit:
     def admit_marker(
         self, hosted: HostedPartition, producer_id: int, *, own: bool, peer: bool = False
     ) -> bool:
-        """Whether a marker may be written. Those of the node's `own` coordinator always may, and so
-        may all that end something.
+        """Whether a transaction marker may be written, although it may add an entry.
+
+        A marker is always allowed if the partition already knows its producer, or if it comes from
+        this node's coordinator (`own`).
 
         Another broker's coordinator (`peer`) could not check this node's limit, and its transaction
-        cannot end without the marker, so it may use twice the limit.
+        cannot end without the marker. It may therefore use twice the limit.
         """
         if hosted.log.producers.knows(producer_id):
             return True
@@ -80,7 +90,10 @@ class ProducerStateLimit:
         return self._admit_stranger(hosted.topic, hosted.index, producer_id)
 
     def admit_transaction(self, producer_id: int, places: Iterable[tuple[str, int]]) -> bool:
-        """Whether partitions may join a transaction: each will remember its marker."""
+        """Whether the partitions in `places` may be added to a transaction.
+
+        Each of them will need an entry for the transaction's marker.
+        """
         return (
             self._allowance.total < self._allowance.limit
             or all(self._is_known(topic, index, producer_id) for topic, index in places)

@@ -1,4 +1,8 @@
-"""`ProgressLog`: tells the operator when partitions refuse writes, and how far a refill has come."""
+"""`ProgressLog`: logs when partitions are below their minimum ISR, and the progress of a refill.
+
+A *refill* copies records from other brokers to replicas that have lost them, as after a disk is
+replaced.
+"""
 
 from __future__ import annotations
 
@@ -13,30 +17,33 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: Ticks between measurements of a refill, and the percentage between log lines.
+#: The ticks between two measurements of a refill. `STEP` is the progress, in percent, between two
+#: log lines.
 REFILL_TICKS: Final = 4
 STEP: Final = 10
-#: Ticks that a partition may be below its minimum ISR unreported, as it is after most elections.
+#: The ticks for which a partition may be below its minimum ISR before that is logged. Most
+#: elections cause a short dip.
 GRACE_TICKS: Final = 2
 BELOW: Final = "{} is below its minimum ISR of %d without %s: writes with acks=all are refused"
 
 
 class ProgressLog:
-    """Costs nothing while all replicas are whole and in sync."""
+    """Writes these log lines. It does almost no work while all replicas are complete and in sync."""
 
     def __init__(self, manager: ReplicaManager) -> None:
         self._partitions = manager.partitions
         self._manager = manager
         self._ticks = 0
-        #: Led partitions below their minimum ISR: those not logged yet, with their tick, and the rest.
+        #: The partitions led here that are below their minimum ISR. `_dropped` has those not logged
+        #: yet, with the tick at which they fell below it. `_below` has those already logged.
         self._dropped: dict[HostedPartition, int] = {}
         self._below: set[HostedPartition] = set()
-        #: The most replicas that were incomplete at once, and the percentage last logged.
+        #: The most replicas that were incomplete at the same time, and the percentage last logged.
         self._refilling = 0
         self._percent = 0
 
     def started(self) -> None:
-        """Say how the previous process ended."""
+        """Log whether the previous process stopped cleanly."""
         used = [home for home in self._manager.logs.live if home.had_partitions]
         if any(not home.clean for home in used):
             log.warning("the last stop was not clean: the ends of the logs are checked")
@@ -44,7 +51,7 @@ class ProgressLog:
             log.info("the last stop was clean")
 
     def observe(self, hosted: HostedPartition) -> None:
-        """The role or the ISR of a partition has changed."""
+        """Check a partition against its minimum ISR, after its role or its ISR has changed."""
         leads = not hosted.error()
         if leads and hosted.replica.below_min_isr(hosted.config.min_insync_replicas):
             if hosted not in self._below:
@@ -58,7 +65,7 @@ class ProgressLog:
                 self._manager.digest.add(logging.INFO, text, (hosted.topic, hosted.index))
 
     def tick(self) -> None:
-        """Called twice a second."""
+        """Log the messages that are due. This is called twice a second."""
         self._ticks += 1
         for hosted in [h for h, at in self._dropped.items() if self._ticks - at > GRACE_TICKS]:
             del self._dropped[hosted]

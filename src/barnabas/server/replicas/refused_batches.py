@@ -1,17 +1,25 @@
-"""Batches that were refused with a retriable error, so that those in flight behind them are, too.
+"""Remembers batches that got a retriable error, so that the batches behind them get one too.
 
-A producer has up to five batches of a partition in flight. When the first is refused because this
-node does not lead yet, or lacks replicas, and that passes before the second is read, the second
-leaves a gap. Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER, upon which librdkafka raises its epoch and
-resends all that is unacknowledged, so that what was stored already is stored twice
-(confluentinc/librdkafka#4953). And if the producer is new to the partition, Kafka appends the second
-batch, which overtakes the first. A retriable error for the second avoids both.
+A producer has up to five batches in flight for a partition. Suppose that the first is refused
+because this node is not the leader yet or lacks replicas, and that the cause is gone when the
+second is read. The second batch then leaves a gap in the sequence, and Kafka does one of two
+things:
 
-The first batch may also have been refused by the former leader, of which this node knows nothing.
-librdkafka can send the second to the new leader before it has queued the first again, and if the second
-is appended, it reports the first as delivered too. So after a change of leaders, an unknown producer
-that does not begin at sequence 0 is refused until its lowest batch comes a second time. So is a known
-producer that leaves a gap in a replicated partition, which would otherwise raise its epoch.
+- For a known producer it responds OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then raises its epoch
+  and resends every unacknowledged batch, so batches that were already stored are stored twice
+  (confluentinc/librdkafka#4953).
+- For a producer that is new to the partition, it appends the second batch, which overtakes the
+  first.
+
+A retriable error for the second batch avoids both (`add` and `precede`).
+
+The first batch may also have been refused by the former leader, which this node cannot know.
+librdkafka can send the second batch to the new leader before it has queued the first again. If the
+second is appended, it reports the first as delivered too.
+
+So after a leader change, an unknown producer that does not begin at sequence 0 is refused until its
+lowest batch arrives a second time (`is_first_attempt`). The same applies to a known producer that
+leaves a gap in a replicated partition, because it would otherwise raise its epoch.
 """
 
 from __future__ import annotations
@@ -21,14 +29,18 @@ from typing import Final, NamedTuple
 from barnabas.ports import Buffer
 from barnabas.records.batch import HEADER_SIZE, BatchHeader, add_to_sequence, read_header
 
-#: Refusals that are remembered. One matters only until the requests behind it have been read.
+#: The most refusals that are remembered. A refusal matters only until the requests that were in
+#: flight behind it have been read.
 CAPACITY: Final = 4096
-#: How long a producer has at least to send a batch again that `is_first_attempt` had refused.
+#: A producer has at least this long to resend a batch that `is_first_attempt` has refused.
 RETRY_MS: Final = 30_000
 
 
 class _Attempt(NamedTuple):
-    """The lowest sequence with which a producer was refused, when, and which one the log expected."""
+    """The lowest batch of one producer that `is_first_attempt` has refused.
+
+    `expected` is the sequence that the log expected at that time.
+    """
 
     sequence: int
     at_ms: int
@@ -36,20 +48,21 @@ class _Attempt(NamedTuple):
 
 
 class RefusedBatches:
-    """For each refused batch: producer id, epoch, partition index and the sequence that follows.
+    """The recently refused batches of a node.
 
-    The topic is left out, as a refusal may come before it is known. To mistake one for another costs
-    one retry.
+    Each is stored as its producer id, producer epoch, partition index and the sequence that follows
+    it. The topic is left out, because a batch may be refused before its topic is known. Confusing
+    two topics costs only one retry.
     """
 
     def __init__(self) -> None:
         self._successors: dict[tuple[int, int, int, int], None] = {}
         self._attempts: dict[tuple[str, int, int, int], _Attempt] = {}
-        #: A refusal was dropped for lack of capacity, so `precede` may miss one.
+        #: A refusal was forgotten for lack of capacity, so `precede` may wrongly return False.
         self.overflowed = False
 
     def add(self, index: int, records: Buffer | None) -> None:
-        """The producer will send these records of partition `index` again."""
+        """Remember that `records` for partition `index` were refused with a retriable error."""
         if records is None or len(records) < HEADER_SIZE:
             return
         header = read_header(records)
@@ -62,8 +75,11 @@ class RefusedBatches:
             self.overflowed = True
 
     def precede(self, index: int, header: BatchHeader) -> bool:
-        """Whether the batch before this one was refused. True once: if this one comes back alone,
-        its producer has given up the other, and must learn of the gap."""
+        """Whether the batch that precedes this one was refused.
+
+        This returns True only once for each refusal. If the same batch arrives again without its
+        predecessor, the producer has given up on the predecessor, and must learn of the gap.
+        """
         key = header.producer_id, header.producer_epoch, index, header.base_sequence
         found = key in self._successors
         if found:
@@ -73,14 +89,17 @@ class RefusedBatches:
     def is_first_attempt(
         self, topic: str, index: int, header: BatchHeader, expected: int, now_ms: int
     ) -> bool:
-        """Whether a batch that does not continue a known sequence has to be refused.
+        """Whether to refuse, with a retriable error, a batch that continues no known sequence.
 
-        A producer sends its oldest batch first. If the lowest one that was refused comes back and still
-        does not fit, no earlier one will come: the state has expired, or the gap is real. An attempt that
-        cannot be remembered is refused too. An entry is free again after `RETRY_MS` at the latest.
+        A producer resends its oldest batch first. So if the lowest refused batch arrives again and
+        still does not fit, no earlier batch will follow: the producer's state has expired, or the
+        gap is real. The result is then False.
 
-        `expected` is the producer's next sequence in the log, or -1. Once it has moved past the refused
-        batch, that batch is stored, and a later one leaves a new gap.
+        If the table is full, the batch is refused without being remembered. A slot is free again
+        after `RETRY_MS` at the latest.
+
+        `expected` is the producer's next sequence in the log, or -1. Once it has moved past the
+        refused batch, that batch is stored, and a later batch counts as a new gap.
         """
         attempts, sequence = self._attempts, header.base_sequence
         key = topic, index, header.producer_id, header.producer_epoch

@@ -1,11 +1,12 @@
-"""`Repair`: one attempt to make a damaged log whole from the other replicas.
+"""`Repair`: one attempt to repair a damaged log from the other replicas.
 
-A damaged segment is rewritten from its own good batches and the others' copies of the bad ones, and
-swapped in when it is complete. So nothing is given up before its replacement is on disk, and replicas
-that are damaged in different places repair each other.
+A damaged segment is rewritten from its own intact batches and other replicas' copies of the damaged
+ones. The new segment is swapped in when it is complete. So no data is discarded before its
+replacement is on disk, and replicas that are damaged in different places can repair each other.
 
-Replicas compact at their own pace, and a mix of two could bring a deleted key back. Of a compacted log
-all closed segments are therefore copied. Its own batches only fill in for what no other replica has.
+Replicas compact at their own pace, and mixing the segments of two could bring a deleted key back.
+For a compacted log, all closed segments are therefore copied. The local batches are used only where
+no other replica has the offsets.
 """
 
 from __future__ import annotations
@@ -38,16 +39,21 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 POLL_MS: Final = 10
-#: Positions in a segment have 31 bits. Beyond this size a replacement takes no more than it must.
+#: Once a replacement segment is this large, it copies no more than it must, because positions in a
+#: segment have only 31 bits.
 LARGE_BYTES: Final = 900 << 20
 
 
 class Interrupted(Exception):
-    """The log was cut, moved or deleted, or its disk is full. A later attempt may succeed."""
+    """The log was truncated, moved or deleted, or its disk is full. A later attempt may succeed."""
 
 
 class Repair:
-    """With `gives_up`, offsets that no replica has are left out, so that readers can pass them."""
+    """Rewrites the damaged segments of one log.
+
+    With `gives_up`, offsets that no replica has are left out, so that readers can skip them. With
+    `covers_gaps` as well, an empty batch takes their place (`_placeholder`).
+    """
 
     def __init__(
         self,
@@ -70,11 +76,15 @@ class Repair:
         self.sources: set[int] = set()
         self.given_up: list[Damage] = []
         self.segments = 0
-        #: A segment is half replaced. Until then a failure leaves the log as it was.
+        #: True while a segment is being swapped. A failure at any other time leaves the log's files
+        #: consistent.
         self.swapping = False
 
     async def run(self) -> None:
-        """Repair what can be; the rest stays in `Log.damage`. Raises `Interrupted`, `OSError`."""
+        """Repair as much as possible. The remaining damage stays in `Log.damage`.
+
+        Raises `Interrupted`, `OSError`.
+        """
         log = self._log
         bases = await self._repairable()
         if not bases:
@@ -94,7 +104,11 @@ class Repair:
             log.access.end(Work.REPAIR)
 
     async def _repairable(self) -> list[int]:
-        """The damaged segments that are worth reading: each lost range begins on some replica."""
+        """The base offsets of the damaged segments that are worth rewriting.
+
+        A segment qualifies if, for each of its lost ranges, some replica has the first offset or
+        the range may be given up.
+        """
         log = self._log
         hopeful = {each.base: True for each in log.damage}
         for each in list(log.damage):
@@ -118,21 +132,28 @@ class Repair:
             or log.disk_base < log.bases[0]
         ):
             await self._node.clock.sleep(POLL_MS)
-            if not log.access.allows(Work.REWRITE):  # the cleaner may finish a swap
+            # A compaction is still running and may replace segments. That does not interrupt the
+            # repair.
+            if not log.access.allows(Work.REWRITE):
                 self._replaced = log.replaced
             self._check()
-        # After a crash the journal is written back into segments, by position.
+        # Empty the journal first. After a crash its batches are written back into the segments by
+        # position, which would corrupt a rewritten segment.
         cleared: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
         logs.writer.clear_journal(log.directory, cleared.set_result)
         if error := await asyncio.shield(cleared):
             raise error
         home = logs.homes.get((log.topic, log.partition))
         if self._copies_all and home and home.cleaner_points.pop((log.topic, log.partition), None):
-            logs.checkpoints.write(names.CLEANER_POINTS)  # the copy may be less compacted
+            # The copied segments may be less compacted, so the cleaner must start over.
+            logs.checkpoints.write(names.CLEANER_POINTS)
 
     async def _rewrite(self, segment: Segment) -> int | None:
-        """Replace one segment if all of it can be had. Returns the base of a new, empty segment for the
-        rest of a gap that is too large for one."""
+        """Replace one segment, if all of its offsets can be obtained.
+
+        A gap may be too large for one segment. The rest of it then gets a new, empty segment, and
+        this returns that segment's base offset.
+        """
         self._check()
         log, base = self._log, segment.base_offset
         if base == log.active_base_offset:
@@ -163,7 +184,10 @@ class Repair:
     async def _fill(
         self, output: Replacement, own: _OwnBatches, holes: list[Damage], base: int, limit: int
     ) -> int | None:
-        """Write the offsets from `base` on. Returns where it stopped; None if some are nowhere."""
+        """Write the offsets from `base` up to `limit` to `output`, from local or copied batches.
+
+        Returns the offset at which it stopped, or None if no replica could supply a lost range.
+        """
         log = self._log
         offset, given_up = max(base, log.log_start_offset), []
         while offset < limit:
@@ -202,10 +226,11 @@ class Repair:
         return limit
 
     def _placeholder(self, start: int, stop: int) -> list[IntactBatch]:
-        """A batch without records, as compaction leaves them, for offsets that a copy lacked.
+        """An empty batch for the offsets from `start` up to `stop`, which a torn copy lacked.
 
-        It takes consumers past the gap, and no later start mistakes the gap for new damage. Several
-        replicas get none, since they would differ.
+        Compaction leaves such batches too. It moves consumers past the gap, and keeps a later
+        startup from mistaking the gap for new damage. A partition with several replicas gets no
+        placeholder, because its replicas would then differ. `healer.py` explains torn copies.
         """
         log, delta = self._log, stop - start - 1
         known = self._node.image.topics.partition(log.topic, log.partition)
@@ -220,7 +245,11 @@ class Repair:
         return [IntactBatch(start, stop - 1, memoryview(data))]
 
     def _restore_epochs(self, batches: list[IntactBatch]) -> None:
-        """Recovery learns of recent epochs from batches, so it misses those that began in a gap."""
+        """Add the leader epochs of copied batches to the log's epoch cache.
+
+        Recovery reads recent epochs from the batches, so it has missed any that began in a damaged
+        range.
+        """
         self._check()
         for batch in batches:
             for _, header in iter_batches(batch.data):
@@ -248,10 +277,11 @@ class Repair:
             swap.rename()
         self._replaced = log.replaced
         await run(swap.conclude)
-        # Responses that are being sent from the old files keep them open.
+        # A response that is still being sent from an old file keeps that file open.
         await run(swap.remove)
 
     def _check(self) -> None:
+        """Raise `Interrupted` if the log went offline, or other work is changing its files."""
         log = self._log
         if (
             log.offline is not None
@@ -264,14 +294,14 @@ class Repair:
         return await self._uninterrupted(partial(self._node.executor.run, work))
 
     async def _uninterrupted(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run work on the log's files that a truncation, a deletion and a stop all wait for."""
+        """Run `work` on the log's files. Truncation, deletion and shutdown all wait for it."""
         self._check()
         log, writer, job_done = self._log, self._manager.writer, self._manager.begin_job()
         writer.hold(log)
 
         def ended(task: asyncio.Future[T]) -> None:
             if not task.cancelled():
-                task.exception()  # nothing else retrieves it when the node stops
+                task.exception()  # mark it as retrieved, in case the node is stopping
             writer.unhold(log)
             job_done()
 
@@ -281,7 +311,10 @@ class Repair:
 
 
 def _fitting(batches: list[IntactBatch], size: int, capacity: int) -> int:
-    """How many of `batches` a segment of `size` bytes can take. An empty one takes one at least."""
+    """How many of `batches` fit into a segment that holds `size` of `capacity` bytes.
+
+    An empty segment always takes at least one.
+    """
     for count, batch in enumerate(batches):
         if size and size + len(batch.data) > capacity:
             return count
@@ -290,14 +323,14 @@ def _fitting(batches: list[IntactBatch], size: int, capacity: int) -> int:
 
 
 class _OwnBatches:
-    """The good batches of the segment that is being replaced, read once from its start."""
+    """Reads the intact batches of the segment that is being replaced, in one forward pass."""
 
     def __init__(self, check: SegmentCheck) -> None:
         self._check = check
         self._ready: deque[IntactBatch] = deque()
 
     def read(self, offset: int, stop: int) -> list[IntactBatch]:
-        """The next ones that hold offsets from `offset` up to `stop`; empty if there are none. Blocks."""
+        """The next batches with offsets from `offset` up to `stop`, or an empty list. Blocks."""
         ready = self._ready
         while True:
             while ready and ready[0].last < offset:

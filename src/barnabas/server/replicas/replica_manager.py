@@ -1,11 +1,34 @@
 """`ReplicaManager`: keeps the partitions in this node's log directories in step with the metadata.
 
-A partition is created, opened, reconfigured, led, followed or removed only because the image says
-so. A partition with one replica opens on first use; a replicated one opens at once.
+A partition is created, opened, reconfigured, led, followed or removed only because the committed
+metadata image says so. Each replica passes through these states:
+
+| state    | where it is recorded       | how it gets there                                    |
+|----------|----------------------------|------------------------------------------------------|
+| new      | `_new`                     | the image assigns it to this broker                  |
+| on disk  | `LogManager.homes`         | a background job or its first use creates its folder |
+| open     | `partitions`               | promptly if it is replicated, else on its first use  |
+| retiring | `_retiring` and `_leaving` | its topic is deleted, or it is reassigned elsewhere  |
+
+*Retiring* a partition renames its folder. The folder is then deleted, or kept as `-stray` if the
+metadata records no deletion. A new partition of the same name waits for the rename.
+
+`_lead` applies the image to an open replica whenever the partition changes:
+
+- A new leader starts its leader epoch at the end of its log, and tracks its followers afresh.
+- A former leader fails its waiting acknowledgements with NOT_LEADER_OR_FOLLOWER.
+- A follower is given to a fetcher by `Replication`, through `on_role`. Its log is not truncated
+  yet. The fetcher calls `truncate` when the leader reports where the logs diverge.
+
+A truncation changes the log's end and its epochs on the executor. So the role never changes during
+a truncation, and `_lead` runs again when the truncation is over.
 
 A replica that has lost committed records (an empty disk, a missing or shortened log) is
-*incomplete*: it refuses to lead, and its directory is reported as lost so that the controller elects
-another. That ends when its leader has taken it back into the ISR.
+*incomplete*, and is listed in `LogManager.incomplete`. It refuses to lead, because its followers
+would have to drop those records too. Its directory is reported as lost, so that the controller
+removes it from the ISR and elects another leader. It is complete again when its leader has taken it
+back into the ISR. An only replica leads anyway, and so may any replica of a topic that allows
+unclean elections.
 """
 
 from __future__ import annotations
@@ -62,23 +85,25 @@ Isr = tuple[int, ...]
 ReadRemotePart = Callable[[HostedPartition, range, int], Awaitable[RemotePart]]
 Spawn = Callable[[Coroutine[Any, Any, None]], None]
 
-#: Partitions created by one executor job. Each thread has this many files open at once, which
-#: `host.limits` must allow for.
+#: The most partitions that one executor job creates. Each thread has this many files open at the
+#: same time, which `host.limits` must allow for.
 PREPARE_AT_ONCE: Final = 16
-#: Such jobs at the same time: the file system commits them together, and one thread of the executor
-#: is left to others.
+#: The most such jobs that run concurrently. The file system commits their changes together, and one
+#: thread of the executor stays free for other work.
 JOBS: Final = 3
-#: Deleted partitions that are renamed at the same time, sharing syncs; more when no client is served.
+#: How many deleted partitions are renamed concurrently, so that they share syncs. The limit is
+#: higher at shutdown, when no client is being served.
 RENAMES: Final = 16
 RENAMES_AT_STOP: Final = 2_048
-#: New partitions whose directories a start or a stop waits for: each takes about a millisecond.
+#: Startup and shutdown wait for the folders of at most this many new partitions. Each takes about a
+#: millisecond.
 AWAITED: Final = 256
-#: Replicated partitions that are opened, and after a crash recovered, at the same time.
+#: How many replicated partitions are opened concurrently. After a crash, opening includes recovery.
 OPENERS: Final = 3
-#: The pause before new partitions that lacked a resource are tried again.
+#: The delay before creating a partition is retried, after it failed for lack of a resource.
 CREATE_AGAIN_MS: Final = 1_000
-#: The pause before partitions that could not be read are opened again. It ends before a coordinator
-#: loads its shard again (`runtime.RELOAD_MS`).
+#: The delay before a partition that could not be read is opened again. It is shorter than the delay
+#: after which a coordinator reloads its shard (`runtime.RELOAD_MS`).
 OPEN_AGAIN_MS: Final = 1_500
 
 INCOMPLETE: Final = (
@@ -101,11 +126,15 @@ class ReplicaManager:
         self.on_config: Callable[[], None] = lambda: None
         #: Called with a partition whose leader, epoch or ISR may have changed.
         self.on_role: Callable[[HostedPartition], None] = lambda _: None
-        #: Called with a leader's former and proposed ISR when the metadata settles the proposal.
+        #: Called with the partition, its former ISR and its proposed ISR, when a metadata update
+        #: ends a leader's open proposal.
         self.on_isr: Callable[[HostedPartition, Isr, Isr], None] = lambda *_: None
-        #: With tiered storage: reads the state behind some offsets, given the last one's leader epoch.
+        #: Reads the state that a new replica needs from tiered storage. It takes the partition, the
+        #: range of remote offsets, and the leader epoch of the last one. None without tiered
+        #: storage.
         self.read_remote_part: ReadRemotePart | None = None
-        #: Lets readers pass what the only replica lacks, if it is a copy's. Set by the `Healer`.
+        #: Gives up the offsets that an only replica lacks because its files were copied from a
+        #: running node, so that readers can skip them. The `Healer` sets it.
         self.give_up_for_copy: Callable[[Log], Awaitable[None]] | None = None
         self.partitions = Partitions(self._locate, self._load)
         self.lease = Lease(
@@ -117,36 +146,38 @@ class ReplicaManager:
         self._manager = manager
         self._image = MetadataImage.empty()
         self._log_configs: dict[frozenset[tuple[str, str]], LogConfig] = {}
-        """A cache by topic overrides, cleared when any config changes."""
+        """Caches `log_config` by the topic's overrides. It is cleared when any config changes."""
         self._adopt()
         self._new: OrderedDict[tuple[str, int], bytes] = OrderedDict()
-        """Partitions whose directories are still to be made, with topic id."""
+        """Partitions whose folders are still to be created, with their topic ids."""
         self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
-        """Partitions whose directories are still to be renamed."""
+        """Partitions whose folders are still to be renamed, each with a future for the rename."""
         self._leaving: OrderedDict[TopicPartition, Fate] = OrderedDict()
-        """Those whose rename has not started. A plain dict gets slow when emptied from the
-        front."""
+        """The retiring partitions whose rename has not started.
+
+        This is an `OrderedDict` because a plain dict gets slow when it is emptied from the front.
+        """
         self._renames = RENAMES
         self._jobs = 0
-        """Running executor jobs that create or rename directories."""
+        """The number of running jobs on files and folders that a shutdown has to wait for."""
         self._idle: asyncio.Future[None] | None = None
-        """Done when no job is left; created by the first waiter."""
+        """Completes when no job is left. `settled` creates it when it first has to wait."""
         self._made_after: dict[tuple[str, int], bytes] = {}
-        """New partitions, with topic id, whose name is still that of a partition being retired."""
+        """New partitions, with their topic ids, that wait for a retiring one of the same name."""
         self._not_created: dict[TopicPartition, bytes] = {}
-        """New partitions, with topic id, for which a resource was missing."""
+        """New partitions, with their topic ids, whose creation failed for lack of a resource."""
         manager.on_not_created = self._create_later
         self._unreadable: dict[TopicPartition, None] = {}
         manager.on_unreadable = self._open_later
-        #: The limit of the process on the size of a file, if it has one.
+        #: The operating system's limit on this process's file size, if there is one.
         self.max_file_bytes: int | None = None
         self._stopping = False
         self.preferred: dict[TopicPartition, LogDirectory] = {}
-        """Where AlterReplicaLogDirs wants replicas that are not on this broker yet."""
+        """The directories that AlterReplicaLogDirs chose for replicas not yet on this broker."""
         self._to_open: OrderedDict[TopicPartition, None] = OrderedDict()
         self._openers = 0
         self._spawn: Spawn | None = None
-        """Set while replicated partitions are opened without being asked for."""
+        """Starts the tasks that open partitions. Set from `open_replicated` to `stop_opening`."""
 
     @property
     def logs(self) -> LogManager:
@@ -159,7 +190,7 @@ class ReplicaManager:
         return self._manager.writer
 
     def log_config(self, topic: str) -> LogConfig:
-        """The effective configuration of a topic; topics that set the same share it."""
+        """A topic's effective configuration. Topics with equal overrides share one object."""
         overrides = self._image.configs.of(TOPIC, topic)
         given = frozenset(overrides.items())
         found = self._log_configs.get(given)
@@ -173,7 +204,7 @@ class ReplicaManager:
     # -- the image -------------------------------------------------------------------------------
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """A new image is committed: follow it."""
+        """Apply a newly committed image: reconfigure, remove and create partitions, and set roles."""
         self._image = new
         if delta.configs is not None:
             self._reconfigure(delta)
@@ -199,11 +230,12 @@ class ReplicaManager:
                         self._retire(name, index)
                 elif (hosted := self.partitions.opened(name, index)) is not None:
                     self._lead(hosted, partition)
-        if old.provenance.offset >= 0:  # else it is what was there when the node started
+        # Skip the first image. Its partitions are not new: they existed when the node started.
+        if old.provenance.offset >= 0:
             self._prepare(delta.topics)
 
     def _prepare(self, delta: TopicsDelta) -> None:
-        """Make the directories of new partitions, so that their first use need not."""
+        """Create the folders of new partitions in the background, ahead of their first use."""
         for topic_id, change in delta.changed.items():
             name, before, node_id = change.base.name, change.base.partitions, self.config.node_id
             for index, partition in change.changed_partitions.items():
@@ -217,11 +249,11 @@ class ReplicaManager:
         self._work()
 
     async def make_missing(self) -> None:
-        """Create the replicas that are in no log directory.
+        """At startup, create the replicas that are in no log directory.
 
-        A crash may have preceded the creation of their files, or their directory is no longer used.
-        This is skipped while a directory is offline, because they may be there. A large number is
-        created in the background.
+        The node may have crashed before it created their files, or their directory may have been
+        taken out of use. Nothing is created while a directory is offline, because the replicas may
+        be in it. If there are more than `AWAITED`, they are created in the background.
         """
         self._find_incomplete()
         if self._manager.any_offline:
@@ -250,9 +282,13 @@ class ReplicaManager:
         ]
 
     async def stop(self) -> None:
-        """Finish the work on directories. If there are many new partitions, most are left to the
-        next start, as after a crash; they are empty. Those without an assigned directory are
-        created now, since a start could not distinguish them from partitions on a missing disk."""
+        """Finish creating and renaming folders, before a shutdown.
+
+        If there are many new partitions, most are left to the next startup, as they would be after
+        a crash. They are empty, so nothing is lost. Partitions without an assigned directory are
+        always created now, because a startup could not distinguish them from partitions on a
+        missing disk.
+        """
         self._renames, self._stopping = RENAMES_AT_STOP, True
         left = [
             key
@@ -266,14 +302,17 @@ class ReplicaManager:
         await self.settled()
 
     async def settled(self) -> None:
-        """Return when all new partitions have their directories, and deleted ones have none."""
+        """Wait until all new partitions have their folders, and all retiring ones are renamed."""
         if self._jobs or self._leaving or self._new:
             if self._idle is None:
                 self._idle = asyncio.get_running_loop().create_future()
             await asyncio.shield(self._idle)
 
     def _work(self) -> None:
-        """Start jobs as others finish. A partition that is used meanwhile is created on demand."""
+        """Start queued renames and creations, up to the limits on concurrent jobs.
+
+        A partition that is used while it is still queued is created on demand.
+        """
         while self._leaving and self._jobs < self._renames:
             self._retire_now(next(iter(self._leaving)))
         while self._jobs < JOBS and (some := self._next_new()):
@@ -302,10 +341,12 @@ class ReplicaManager:
             self._work()
 
     def _open_later(self, key: TopicPartition) -> None:
+        """Stop serving a partition that could not be read, and schedule another attempt."""
         if self.partitions.opened(*key) is not None:
             self.partitions.drop(*key, ErrorCode.KAFKA_STORAGE_ERROR)
         partition = self._image.topics.partition(*key)
-        # Only as the leader: then the replicas leave one by one, and the last one stays.
+        # Withdraw only if this replica leads. So if all replicas are unreadable, they leave the ISR
+        # one at a time, and the last one stays.
         if partition and partition.leader == self.config.node_id and len(partition.isr) > 1:
             self.withdrawals.until_open(key)
         if not self._unreadable:
@@ -319,7 +360,7 @@ class ReplicaManager:
             self._open_soon(key)
 
     def begin_job(self) -> Callable[[], None]:
-        """Work on a log's files begins that a stop has to wait for; returns what ends it."""
+        """Register a job that a shutdown must wait for. Returns the function to call at its end."""
         self._jobs += 1
         return self._job_done
 
@@ -335,7 +376,7 @@ class ReplicaManager:
             topic = self._image.topics.by_id.get(self._new.pop(key))
             partition = None if topic is None else topic.partitions.get(key[1])
             if topic is None or partition is None or self.config.node_id not in partition.replicas:
-                continue  # deleted or moved away since
+                continue  # deleted or reassigned since it was queued
             if key in self._retiring:
                 self._made_after[key] = topic.id
             elif key not in self._manager.homes:
@@ -345,11 +386,11 @@ class ReplicaManager:
         return some
 
     def _assigned(self, partition: Partition) -> LogDirectory | None:
-        """The live directory that the metadata has for this node's replica, if it has one."""
+        """The online directory that the metadata assigns to this node's replica, if any."""
         return self._manager.directory_of(partition.directory(self.config.node_id))
 
     def _place(self, key: TopicPartition, partition: Partition) -> LogDirectory | None:
-        """Where a replica is to be made; None: wherever there are the fewest."""
+        """The directory for a new replica. None selects the one with the fewest partitions."""
         preferred = self.preferred.pop(key, None)
         return preferred if preferred and preferred.offline is None else self._assigned(partition)
 
@@ -370,7 +411,8 @@ class ReplicaManager:
             names = {topic for topic, _ in self._manager.logs}
         else:
             names = {name for kind, name in changed if kind == TOPIC}
-        # Logs that recovery or retention opened belong to no hosted partition yet.
+        # Go through all open logs, because recovery and retention open logs that have no
+        # `HostedPartition` yet.
         for (topic, index), opened in self._manager.logs.items():
             if topic in names:
                 hosted = self.partitions.opened(topic, index)
@@ -380,15 +422,16 @@ class ReplicaManager:
 
     def _reconfigured(self, hosted: HostedPartition) -> None:
         if hosted.synced and hosted.log.durable_offset < hosted.log.written_offset:
-            self.writer.flush(hosted.log, lambda _: None)  # it was in page-cache mode
+            # The topic may just have left page-cache mode, so sync what was only written.
+            self.writer.flush(hosted.log, lambda _: None)
         self._lead_again(hosted)
 
     def has_files(self, topic: str, index: int) -> bool:
-        """Whether the partition has been used on this node."""
+        """Whether the partition has a folder on this node."""
         return (topic, index) in self._manager.homes
 
     def _adopt(self) -> None:
-        """Apply the node's configs that concern all logs."""
+        """Pass the node-wide configs to the `LogManager`."""
         self._manager.producer_expiration_ms = self.config.get_int("producer.id.expiration.ms")
         self._manager.cordoned = self.config.cordoned_log_dirs
 
@@ -407,7 +450,7 @@ class ReplicaManager:
         if key in self._new or key in self._not_created:
             return ErrorCode.NONE
         if key not in self._retiring and manager.any_offline:  # noqa: SIM102
-            # It may be in the directory that is offline: an empty one must not take its place.
+            # The replica may be in the offline directory, so do not create an empty one.
             if may_be_away(manager, self.config.node_id, key, partition):
                 return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.NONE
@@ -442,12 +485,13 @@ class ReplicaManager:
         if (name, index) in self._retiring:
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if self._manager.logs.get((name, index)) is not opened:
-            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # removed while it was opened
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # removed while it was being opened
         if (name, index) in self._manager.incomplete and len(partition.replicas) > 1:
             self._manager.on_made([(name, index)])
             if self._manager.incomplete[name, index] > opened.end_offset:
                 self.digest.add(logging.WARNING, INCOMPLETE, (name, index))
-        # Recovery or retention may have opened it long ago, or while its configs changed.
+        # The log's config may be stale. Recovery or retention may have opened the log long ago, or
+        # the config may have changed while it was being opened.
         opened.update_config(self.log_config(name))
         replica = Replica(self.config.node_id, name, topic.id, index)
         replica.high_watermark = opened.high_watermark
@@ -463,7 +507,7 @@ class ReplicaManager:
         return hosted
 
     async def _skip_lost(self, own: Log) -> None:
-        """If the only replica has lost its last records, continue after their offsets."""
+        """If an only replica has lost its last committed records, continue after their offsets."""
         committed = self._manager.incomplete.get((own.topic, own.partition), 0)
         if committed <= own.end_offset or own.offline is not None:
             return
@@ -476,7 +520,10 @@ class ReplicaManager:
         self._manager.on_damage(own)
 
     async def _open_or_replace(self, name: str, index: int) -> Log:
-        """A replica that is too damaged to open is set aside and copied again from another broker."""
+        """Open a log. If it is too damaged to open, set it aside and start an empty one.
+
+        The log is replaced only if another replica is in sync, from which it can be copied again.
+        """
         try:
             return await self._open(name, index)
         except StorageError as error:
@@ -516,17 +563,23 @@ class ReplicaManager:
 
     @property
     def log_directories(self) -> Sequence[LogDirectory]:
-        """Those of `log.dirs`, in their order, offline ones included."""
+        """The directories of `log.dirs`, in their order, including offline ones."""
         return self._manager.directories
 
     def keep_log_starts(self, done: Callable[[], None]) -> None:
-        """Checkpoint the log starts; `done` once that is durable, or its directory failed."""
+        """Checkpoint the log start offsets.
+
+        `done` is called when the checkpoint is durable, or when its directory has failed.
+        """
         self._manager.checkpoints.write(LOG_STARTS, done)
 
     # -- roles -----------------------------------------------------------------------------------
 
     def open_replicated(self, spawn: Spawn) -> None:
-        """From now on open every partition that has other replicas, those led here first."""
+        """Open all replicated partitions in the background, now and whenever new ones appear.
+
+        The partitions that this broker leads are opened first.
+        """
         self._spawn = spawn
         own = sorted(self.own_partitions(), key=lambda each: each[2].leader != self.config.node_id)
         for key, _, _ in own:
@@ -556,7 +609,10 @@ class ReplicaManager:
             self._openers -= 1
 
     def _lead(self, hosted: HostedPartition, partition: Partition) -> None:
-        """Take the role that the metadata gives. During a truncation that waits until it is over."""
+        """Apply the leader and ISR from the metadata to an open replica.
+
+        This does nothing during a truncation. `truncate` applies the metadata afterwards.
+        """
         replica = hosted.replica
         if not hosted.log.access.serves:
             return
@@ -588,13 +644,19 @@ class ReplicaManager:
     async def truncate(
         self, hosted: HostedPartition, offset: int, *, full: bool, remote: RemotePart | None = None
     ) -> None:
-        """Cut a follower's log at `offset`, or with `full` restart it there. Raises `StorageError`."""
+        """Truncate a follower's log at `offset`. With `full`, empty it and restart it at `offset`.
+
+        `remote` is the state from tiered storage that precedes a restarted log. Raises
+        `StorageError`.
+        """
         own, replica = hosted.log, hosted.replica
         if max(offset, own.earliest_offset) < replica.high_watermark and not full:
             text = "%s-%d loses the committed offsets from %d to %d: its leader does not have them"
             log.warning(text, hosted.topic, hosted.index, offset, replica.high_watermark - 1)
         if not full and 0 <= own.tiered_start < offset < own.bases[0]:
-            offset, full = own.tiered_start, True  # the leader says which remote part is valid
+            # The offset is in the remote tier. Restart the log, so that the leader determines which
+            # remote segments are valid.
+            offset, full = own.tiered_start, True
         start, end = own.log_start_offset, own.end_offset
         ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
 
@@ -607,8 +669,8 @@ class ReplicaManager:
                 own.high_watermark = max(own.high_watermark, own.log_start_offset)
                 replica.high_watermark = own.high_watermark
                 if own.segments[-1].size:
-                    # A response that is still being sent from this file must not find other
-                    # records in the place of those that were cut off.
+                    # Start a new segment. A response may still be being sent from this file, and
+                    # must not find new records where the truncated ones were.
                     own.roll()
                 self._lead_again(hosted)
             if not ended.done():
@@ -624,7 +686,10 @@ class ReplicaManager:
     # -- incomplete replicas ---------------------------------------------------------------------
 
     def _find_incomplete(self) -> None:
-        """At the start: replicas whose directory is gone. Short logs are found when they open."""
+        """At startup, mark the replicas whose folder or log directory is gone as incomplete.
+
+        A log that is merely too short is detected when it is opened.
+        """
         manager = self._manager
         for key, _, partition in self.own_partitions():
             directory = partition.directory(self.config.node_id) or DIRECTORY_LOST
@@ -642,21 +707,29 @@ class ReplicaManager:
                 manager.incomplete.setdefault(key, 0)
 
     def lacks_committed(self, hosted: HostedPartition, committed: int) -> None:
-        """Another replica has shown that records up to `committed` are committed; this one lacks some."""
+        """Mark a leader as incomplete, which makes it step down.
+
+        A follower has shown that the offsets below `committed` are committed, and this log lacks
+        some of them.
+        """
         key = (hosted.topic, hosted.index)
         if key not in self._manager.incomplete:
             self._manager.incomplete[key] = committed
             self.digest.add(logging.WARNING, INCOMPLETE, key)
             self._manager.on_made([key])
-            # Not from within the Fetch that is being answered.
+            # Step down later, because the caller is in the middle of handling a Fetch.
             asyncio.get_running_loop().call_soon(self._lead_again, hosted)
 
     def _is_incomplete(self, hosted: HostedPartition, partition: Partition) -> bool:
-        """Whether the replica is still incomplete. Notifies the controller when that ends."""
+        """Whether the replica is still incomplete.
+
+        If it has just become complete, its real directory is reported to the controller again.
+        """
         key, node_id = (hosted.topic, hosted.index), self.config.node_id
         if key not in self._manager.incomplete:
             return False
-        # The report of a lost directory takes a replica out of the ISR. Only the leader puts it back.
+        # Reporting a lost directory removes the replica from the ISR, and only the leader adds it
+        # back. So a replica that is in the ISR after that report has caught up.
         reported = (
             partition.directory(node_id) == DIRECTORY_LOST
             or self._image.features.version < MV_DIRECTORY_ASSIGNMENT
@@ -672,7 +745,7 @@ class ReplicaManager:
     # -- removal ---------------------------------------------------------------------------------
 
     def _retire(self, name: str, index: int, fate: Fate = Fate.DELETE) -> None:
-        """Rename a partition's folder now. Unless it is set aside, remove it later."""
+        """Queue the rename of a partition's folder. With `Fate.DELETE` it is then deleted."""
         self._manager.withdrawn.discard((name, index))
         key = (name, index)
         if key in self._manager.homes and key not in self._leaving:
@@ -700,7 +773,7 @@ class ReplicaManager:
         (self._manager.delete if fate is Fate.DELETE else self._manager.stray)(*key, done)
 
     def _make_anew(self, key: tuple[str, int]) -> None:
-        """The name of a retired partition is free: make the new one that waited for it, if any."""
+        """Queue the new partition, if any, that was waiting for the name of a retired one."""
         topic_id = self._made_after.pop(key, None)
         if topic_id is not None:
             self._new[key] = topic_id
@@ -720,7 +793,7 @@ class ReplicaManager:
         await future
 
     async def clear_out(self, fates: Mapping[TopicPartition, Fate]) -> None:
-        """At the start: delete or set aside the folders that are not this broker's replicas."""
+        """At startup, delete or set aside the folders that are not replicas of this broker."""
         if deleted := [key for key, fate in fates.items() if fate is Fate.DELETE]:
             text = "removing what was deleted while this node was down: %s"
             log.info(text, name_partitions(deleted))
@@ -731,7 +804,7 @@ class ReplicaManager:
         await self.settled()
 
     def directory_failed(self, path: str) -> None:
-        """A log directory is offline: its partitions answer KAFKA_STORAGE_ERROR from now on."""
+        """Stop serving the partitions of a failed log directory. Clients get KAFKA_STORAGE_ERROR."""
         for hosted in list(self.partitions):
             home = self._manager.homes.get((hosted.topic, hosted.index))
             if home is not None and home.path == path:
@@ -739,7 +812,7 @@ class ReplicaManager:
 
 
 def _check_topic_id(own: Log, topic_id: bytes, existing: Container[bytes]) -> None:
-    """Raise `LogDamaged` if the log's topic id is a damaged `topic_id`."""
+    """Raise `LogDamaged` if the log's stored topic id looks like a corrupted `topic_id`."""
     if is_damaged_id(own.topic_id or topic_id, topic_id, existing):
         raise LogDamaged(
             f"the topic id in {own.path}/{PARTITION_METADATA} is damaged. If this is the only "

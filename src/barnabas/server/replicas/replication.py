@@ -1,7 +1,29 @@
 """`Replication`: keeps this broker's replicas in step with those on other brokers.
 
-It gives each followed partition to the fetcher for its leader, checks led partitions for lagging
-followers, and holds the throttles and the connections to other brokers.
+`ReplicaManager` applies each partition's role, and then calls `_role_changed` here. What follows
+depends on the role:
+
+| role                    | what this module does                                            |
+|-------------------------|------------------------------------------------------------------|
+| follower                | gives the partition to the `ReplicaFetcher` for its leader       |
+| leader                  | expects fetches from the followers, and checks their lag         |
+| no leader, or withdrawn | takes the partition from its fetcher, so its log does not change |
+
+There is one fetcher for each leader, and it is closed with its last partition. A partition is
+followed for one leader epoch only. A new epoch removes it from its fetcher and adds it again, so a
+response from the old epoch is never appended. A *withdrawn* replica is one that this broker cannot
+serve at present (`withdrawals.py`).
+
+The leader proposes these ISR changes, which `isr.py` sends to the controller:
+
+- A follower joins when it has fetched up to the high watermark and the start of the leader's epoch
+  (`datapath/replicas/follower_fetch.py`).
+- A follower leaves when it has not caught up for `replica.lag.time.max.ms` (`_check`).
+- A follower that has committed records which the leader lacks is added, so that it can take over in
+  a clean election (`outdone`).
+
+`Replication` also holds the throttles, the connections to other brokers, and the services that use
+them: `Handover`, `Healer` and `DirectoryMoves`.
 """
 
 from __future__ import annotations
@@ -34,14 +56,19 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.fetcher import ReplicaFetcher
     from barnabas.server.replicas.replica_manager import ReplicaManager
 
-#: A follower can add a partition to its session only when its parked Fetch returns. So for this long
-#: after the broker has become the leader of a partition, fetches of its followers wait only briefly.
+#: For this long after the broker becomes a partition's leader, its followers' fetches are parked
+#: for only `BRIEF_WAIT_MS`. A follower can add the partition to its session only when its parked
+#: Fetch has returned.
 NEW_LEADER_MS: Final = 1_000
 BRIEF_WAIT_MS: Final = 20
 
 
 class Replication:
-    """Does nothing before `start`: until then the metadata may describe an earlier process."""
+    """Runs this broker's fetchers, and the leader's checks of its followers.
+
+    It does nothing before `start`, because until the broker has registered, the metadata may
+    describe an earlier process.
+    """
 
     def __init__(
         self,
@@ -59,7 +86,7 @@ class Replication:
         self.peers = BrokerPeers(node, connector)
         config = node.config
         self.max_lag_ms = config.get_int("replica.lag.time.max.ms")
-        #: Consumers that name their rack are sent to a replica in it.
+        #: Whether consumers that name their rack are sent to a replica in that rack.
         self.selects_replicas = bool(config.get_str_or_none("replica.selector.class"))
         window = (
             config.get_int("replication.quota.window.num"),
@@ -73,7 +100,7 @@ class Replication:
         self._progress = ProgressLog(manager)
         self._ticker: Timer | None = None
         self.moves = DirectoryMoves(node, manager, channel)
-        #: By leader.
+        #: The running fetchers, by the id of the leader that they fetch from.
         self.fetchers: dict[int, ReplicaFetcher] = {}
         self._followed: dict[HostedPartition, tuple[int, Followed]] = {}
         self._brief_until_ms: dict[int, int] = {}
@@ -99,7 +126,7 @@ class Replication:
         self.healer.start()
 
     def stop(self) -> None:
-        """Append nothing more as a follower, and close all connections."""
+        """Stop fetching and checking, and close all connections to other brokers."""
         self._running = False
         self._manager.stop_opening()
         self.healer.stop()
@@ -112,7 +139,7 @@ class Replication:
         self.peers.close()
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Follow changes of brokers and throttles. Runs after `ReplicaManager.publish`."""
+        """Apply changes of brokers and throttle rates. Runs after `ReplicaManager.publish`."""
         if not self._running:
             return
         if delta.configs is not None:
@@ -128,7 +155,8 @@ class Replication:
         for hosted in self._manager.partitions:
             replica = hosted.replica
             if replica.followers and len(replica.isr) < len(replica.replicas):
-                # Whether a follower may join depends on its broker.
+                # A follower may join the ISR only while its broker is active, so check the
+                # followers outside the ISR again.
                 replica.forget_joining()
                 hosted.progress()
                 hosted.wake_followers()
@@ -136,7 +164,7 @@ class Replication:
 
     @property
     def incomplete_replicas(self) -> int:
-        """Replicas that have lost committed records and have not caught up."""
+        """The number of replicas that have lost committed records and have not caught up."""
         return len(self._manager.logs.incomplete)
 
     def _read_limits(self) -> None:
@@ -164,7 +192,8 @@ class Replication:
         known = self._followed.get(hosted)
         if known is not None and not (follows and known[1].epoch == replica.leader_epoch):
             self._unfollow(hosted)
-        # A truncation changes the log's end: the manager calls again when it is over.
+        # Do not start to fetch during a truncation, which changes the log's end. The manager calls
+        # this method again when the truncation is over.
         if follows and hosted not in self._followed and hosted.log.access.serves:
             self._follow(hosted)
         if not hosted.error():
@@ -175,7 +204,7 @@ class Replication:
         self.low_watermark_moved()
 
     def _tick(self) -> None:
-        """Runs once any partition has other replicas."""
+        """Run the periodic checks. The timer starts with the first replicated partition."""
         self._ticker = self._node.clock.call_later(TICK_MS, self._tick)
         self.handover.tick()
         self._progress.tick()
@@ -203,7 +232,10 @@ class Replication:
     # -- as the leader ---------------------------------------------------------------------------
 
     def _report_recovered(self, hosted: HostedPartition) -> None:
-        """After an unclean election the controller waits to hear that the leader serves (KIP-704)."""
+        """After an unclean election, report to the controller that this leader has recovered.
+
+        The report is an AlterPartition with the unchanged ISR (KIP-704).
+        """
         replica = hosted.replica
         known = self._node.image.topics.partition(hosted.topic, hosted.index)
         recovering = known is not None and known.leader_recovery_state == RECOVERING
@@ -221,8 +253,12 @@ class Replication:
                 self._brief_until_ms[follower.id] = now_ms + NEW_LEADER_MS
 
     def outdone(self, hosted: HostedPartition, follower_id: int, committed: int) -> None:
-        """A follower holds committed records up to `committed` that this leader lacks, and this leader
-        has nothing to lose. Take the follower into the ISR, then step down: the election is clean."""
+        """Hand the leadership to a follower that has committed records which this leader lacks.
+
+        The follower's high watermark is `committed`. The caller has checked that no committed
+        record of this leader is at risk. The first call proposes the follower for the ISR. Once it
+        is a member, a later call makes this leader step down, so the election is clean.
+        """
         replica = hosted.replica
         if follower_id in replica.isr:
             self._manager.lacks_committed(hosted, committed)
@@ -230,13 +266,16 @@ class Replication:
             self.isr.propose(hosted)
 
     def expect_report(self, hosted: HostedPartition) -> None:
-        """The leader waits for the next fetches of a partition's followers: keep them short."""
+        """Keep the fetches of a partition's followers short for a while.
+
+        DeleteRecords calls this, because it waits for the followers to report their new log start.
+        """
         until_ms = self._node.clock.monotonic_ms() + NEW_LEADER_MS
         for follower_id in hosted.replica.followers:
             self._brief_until_ms[follower_id] = until_ms
 
     def max_wait_ms(self, follower_id: int, asked_ms: int) -> int:
-        """How long a follower's Fetch may be parked."""
+        """How long a follower's Fetch may be parked, given that it asks for `asked_ms`."""
         until_ms = self._brief_until_ms.get(follower_id)
         if until_ms is None or until_ms <= self._node.clock.monotonic_ms():
             return asked_ms
@@ -246,7 +285,7 @@ class Replication:
         self._timer = self._node.clock.call_later(max(1, self.max_lag_ms // 2), self._check)
 
     def _check(self) -> None:
-        """Propose to remove followers that lag."""
+        """Propose to remove lagging followers from the ISR. Runs twice per maximum lag time."""
         self._check_later()
         now_ms = self._node.clock.monotonic_ms()
         for hosted in self._manager.partitions:

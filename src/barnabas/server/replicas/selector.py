@@ -14,7 +14,8 @@ LEADER: Final = -1
 def closest_replica(cluster: ClusterImage, replica: Replica, rack: str, offset: int) -> int:
     """The in-sync follower in the consumer's rack that has `offset`, or `LEADER`.
 
-    Among several, the one with the longest log, then the one that caught up last.
+    The leader is preferred if it is in that rack. Among several followers, the one with the longest
+    log is chosen, and then the one that caught up most recently.
     """
 
     def in_rack(broker_id: int) -> bool:

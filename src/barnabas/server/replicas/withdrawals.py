@@ -1,8 +1,14 @@
-"""`Withdrawals`: replicas that step aside for a while, because this broker cannot serve them.
+"""`Withdrawals`: takes replicas out of their ISRs while this broker cannot serve them.
 
-A withdrawn replica reports its directory as lost (KIP-858). Barnabas' controller and Kafka's then take
-it out of the ISR and elect another leader. It does not fetch until the cause is gone. A withdrawal must
-never cost a partition its last leader, so it also ends when the partition has none.
+A withdrawn replica reports its log directory as lost (KIP-858). The controller, whether Barnabas's
+or Kafka's, then removes it from the ISR and elects another leader. The replica does not fetch while
+it is withdrawn. When every `Cause` is gone, it reports its real directory again and catches up like
+any follower.
+
+A withdrawal must never leave a partition without a leader. So it also ends when the partition has
+none.
+
+`LogManager.on_made` is the hook that makes `directory_assignments.py` send these reports.
 """
 
 from __future__ import annotations
@@ -24,21 +30,23 @@ class Cause(Flag):
 
     DAMAGED = auto()
     STALLED = auto()
-    #: Only the lead is given up: this ends by itself once another broker has it.
+    #: The replica gives up only its leadership. This cause ends when another broker leads.
     CANNOT_LEAD = auto()
 
 
 class Withdrawals:
-    """Invariant: `LogManager.withdrawn` has the keys that have a cause here, and those of `until_open`.
+    """The withdrawn replicas of this broker, with their causes.
 
-    `on_change` is called for a partition that was withdrawn or has returned.
+    Invariant: `LogManager.withdrawn` holds the partitions that have a cause here, and those passed
+    to `until_open`. `on_change` is called when a replica is withdrawn, and when it returns.
     """
 
     def __init__(self, logs: LogManager, on_change: Callable[[HostedPartition], None]) -> None:
         self._logs = logs
         self._on_change = on_change
         self._causes: dict[HostedPartition, Cause] = {}
-        #: Their directory is to be reported again, and the metadata still says that it is lost.
+        #: Replicas that are no longer withdrawn, but whose directory the metadata still shows as
+        #: lost.
         self._returning: set[HostedPartition] = set()
 
     def __contains__(self, hosted: HostedPartition) -> bool:
@@ -49,19 +57,19 @@ class Withdrawals:
         return [hosted for hosted, causes in self._causes.items() if cause in causes]
 
     def begin(self, hosted: HostedPartition, cause: Cause) -> None:
-        """Leave the ISR and the lead."""
+        """Withdraw a replica for `cause`, so that it leaves the ISR and stops leading."""
         self._causes[hosted] = self._causes.get(hosted, cause) | cause
         self._logs.withdrawn.add(_key(hosted))
         self._logs.on_made([_key(hosted)])
         self._on_change(hosted)
 
     def until_open(self, key: TopicPartition) -> None:
-        """Withdraw a replica that is still being created or opened."""
+        """Withdraw a replica that is still being created or opened, until it is open."""
         self._logs.withdrawn.add(key)
         self._logs.on_made([key])
 
     def end(self, hosted: HostedPartition, cause: Cause) -> None:
-        """`cause` is gone. Without another one the replica follows again, and may lead."""
+        """Remove one cause. If no other remains, the replica fetches again and may lead."""
         if hosted not in self._causes:
             return
         self._causes[hosted] &= ~cause
@@ -71,13 +79,13 @@ class Withdrawals:
             self._on_change(hosted)
 
     def forget(self, hosted: HostedPartition) -> None:
-        """The partition is not served here any more."""
+        """Drop a partition's withdrawal, without a report to the controller."""
         self._returning.discard(hosted)
         if self._causes.pop(hosted, None) is not None:
             self._logs.withdrawn.discard(_key(hosted))
 
     def observe(self, hosted: HostedPartition, partition: Partition) -> None:
-        """The metadata of a partition has changed."""
+        """End a withdrawal, or continue a replica's return, after the partition's metadata changed."""
         key, node_id = _key(hosted), hosted.replica.node_id
         lost = partition.directory(node_id) == DIRECTORY_LOST
         if hosted in self._causes and partition.leader != node_id:
@@ -92,7 +100,8 @@ class Withdrawals:
         elif hosted in self._returning:
             self._returning.discard(hosted)
             if partition.leader == NO_LEADER:
-                # The controller elects by the directories from before a report. It takes a second one.
+                # The controller elects on the directories that it had before a report. So a second
+                # report is needed before it can elect this replica.
                 self._logs.report_again.add(key)
                 self._logs.on_made([key])
 

@@ -1,4 +1,4 @@
-"""Asks the authorizer for a request's principal, and writes denials to the audit log."""
+"""Checks a request's principal with the authorizer, and writes denials to the audit log."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ if TYPE_CHECKING:
 
 audit = logging.getLogger("barnabas.audit")
 
-#: `authorized operations` when they were not asked for.
+#: The value of an `authorized_operations` field when the client did not request it.
 NOT_REQUESTED: Final = -(2**31)
-#: In each interval a denial is logged once, up to `AUDIT_LINES` different ones.
+#: Each distinct denial is logged once per interval, up to `AUDIT_LINES` denials.
 AUDIT_INTERVAL_MS: Final = 10_000
 AUDIT_LINES: Final = 1_000
-#: APIs for which a right on the cluster is only one of two ways: lacking it is no denial.
+#: APIs that try a permission on the cluster as one of two alternatives. A lack of that permission
+#: is not logged as a denial.
 _CLUSTER_OPTIONAL: Final = keys(
     "CreateTopics", "DeleteTopics", "ListGroups", "Metadata", "OffsetForLeaderEpoch"
 )
@@ -59,7 +60,7 @@ _OPERATIONS: Final = {
 
 
 class Authorization:
-    """The node's authorizer, asked in terms of a request."""
+    """Checks the permissions of a request's principal with the node's authorizer."""
 
     __slots__ = ("_audited", "_audited_ms", "_authorizer", "_clock", "enabled")
 
@@ -71,22 +72,22 @@ class Authorization:
         self.enabled = not isinstance(authorizer, AllowAll)
 
     def topic(self, request: Request, operation: Operation, name: str) -> bool:
-        """May the principal do this to a topic?"""
+        """Whether the request's principal may do `operation` to a topic."""
         return not self.enabled or self.resource(request, operation, ResourceType.TOPIC, name)
 
     def group(self, request: Request, operation: Operation, name: str) -> bool:
-        """May the principal do this to a group?"""
+        """Whether the request's principal may do `operation` to a group."""
         return self.resource(request, operation, ResourceType.GROUP, name)
 
     def cluster(self, request: Request, operation: Operation) -> bool:
-        """May the principal do this to the cluster?"""
+        """Whether the request's principal may do `operation` to the cluster."""
         ask = self.quietly if request.api_key in _CLUSTER_OPTIONAL else self.resource
         return ask(request, operation, ResourceType.CLUSTER, CLUSTER_NAME)
 
     def resource(
         self, request: Request, operation: Operation, kind: ResourceType, name: str
     ) -> bool:
-        """May the principal do this to a resource of any type?"""
+        """Whether the request's principal may do `operation` to a resource. Logs a denial."""
         if not self.enabled or self._authorizer.authorize(
             request.principal, request.client_host, operation, kind, name
         ):
@@ -97,19 +98,19 @@ class Authorization:
     def quietly(
         self, request: Request, operation: Operation, kind: ResourceType, name: str
     ) -> bool:
-        """Like `resource`, without an audit line. For filtering listings."""
+        """Like `resource`, but does not log a denial. Use it to filter listings."""
         return self._authorizer.authorize(
             request.principal, request.client_host, operation, kind, name
         )
 
     def visible(self, request: Request, topic: str) -> bool:
-        """Whether a listing shows a topic."""
+        """Whether the request's principal may see a topic in a listing."""
         return not self.enabled or self.quietly(
             request, Operation.DESCRIBE, ResourceType.TOPIC, topic
         )
 
     def cluster_action(self, connection: Connection) -> bool:
-        """May the principal of a connection act as a node of the cluster?"""
+        """Whether a connection's principal may act as a node of the cluster (ClusterAction)."""
         return self._authorizer.authorize(
             connection.principal,
             connection.peer[0],
@@ -119,17 +120,17 @@ class Authorization:
         )
 
     def viewer(self, request: Request) -> tuple[Principal, str] | None:
-        """The identity that a response depends on; None without an authorizer."""
+        """The principal and host that a response depends on; None without an authorizer."""
         return (request.principal, request.client_host) if self.enabled else None
 
     def any_topic(self, request: Request, operation: Operation) -> bool:
-        """May the principal do this to some topic, whether that exists or not?"""
+        """Whether the principal may do `operation` to at least one topic name, existing or not."""
         return self._authorizer.authorize_any(
             request.principal, request.client_host, operation, ResourceType.TOPIC
         )
 
     def operations(self, request: Request, resource: ResourceType, name: str) -> int:
-        """Bit n set when operation n is allowed (KIP-430)."""
+        """The operations allowed on a resource, as bits: bit n is operation n (KIP-430)."""
         return sum(
             1 << each
             for each in _OPERATIONS[resource]

@@ -1,8 +1,10 @@
-"""Large requests are carried out in chunks, so that none holds the event loop for long.
+"""Splits large requests into chunks, so that no request blocks the event loop for long.
 
-Apache Kafka decides on a whole request at once and writes it as one batch. With both, each topic,
-resource or partition succeeds or fails by itself. The difference is that a crash may leave the first
-chunks of a large request done, and the request unanswered.
+Apache Kafka decides on a whole request in one step, and writes it as one batch. There as here, each
+topic, resource or partition succeeds or fails independently. The difference is that here a crash
+may leave the first chunks of a large request done, with no response sent.
+
+The code also calls a chunk a *part*.
 """
 
 from __future__ import annotations
@@ -38,17 +40,18 @@ if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.scheduling.time_slicing import TimeSlicer
 
-#: Approximate records per chunk. Deciding, appending and publishing one takes 20 to 100
-#: microseconds.
+#: The approximate number of metadata records in a chunk. Deciding, appending and publishing one
+#: record takes 20 to 100 microseconds.
 PART_RECORDS: Final = 64
 
-#: Copies of a duplicate name that the controller needs to detect the duplicate.
+#: How many copies of a duplicated item are kept. The controller needs two to detect the duplicate.
 ENOUGH: Final = 2
 
 Item = TypeVar("Item")
 Answer = TypeVar("Answer")
 
-#: Offsets that are decided, written and replayed at one go: about a millisecond. (16 cost a third more.)
+#: The partitions in a chunk. Deciding, writing and replaying this many offsets takes about a
+#: millisecond. Chunks of 16 cost a third more.
 AT_ONCE: Final = 32
 
 P = TypeVar(
@@ -70,7 +73,10 @@ T = TypeVar(
 def chunks(
     items: Iterable[Item], weigh: Callable[[Item], int], limit: int = PART_RECORDS
 ) -> Iterator[list[Item]]:
-    """The items in their order, in chunks that weigh at most `limit` or hold one item; at least one."""
+    """Split `items`, in order, into chunks whose total weight is at most `limit`.
+
+    A heavier item gets a chunk to itself. There is always at least one chunk, even if it is empty.
+    """
     chunk: list[Item] = []
     weight = 0
     for item in items:
@@ -87,8 +93,11 @@ def chunks(
 
 
 def partition_chunks(message: P, partitions: str = "partitions") -> Iterator[P]:
-    """Copies of a request with `AT_ONCE` partitions each. `partitions` names a topic's list of them."""
-    # A topic without partitions counts as one, and is answered like any other.
+    """Split a request into copies that have at most `AT_ONCE` partitions each.
+
+    `partitions` is the name of the field that holds a topic's list of partitions.
+    """
+    # A topic without partitions counts as one partition, so that it appears in the response too.
     places = (
         (topic, at)
         for topic in message.topics or ()
@@ -107,13 +116,13 @@ def partition_chunks(message: P, partitions: str = "partitions") -> Iterator[P]:
 
 
 def is_large(message: P, partitions: str = "partitions") -> bool:
-    """Whether it is to be cut (`partition_chunks`)."""
+    """Whether a request is large enough to be split with `partition_chunks`."""
     topics = message.topics or ()
     return len(topics) > AT_ONCE or sum(len(getattr(t, partitions)) for t in topics) > AT_ONCE
 
 
 async def merged(slices: TimeSlicer, topics: Iterable[T], key: Callable[[T], object]) -> list[T]:
-    """Answers with one entry for each topic, though its partitions were in several parts."""
+    """Merge the results of several chunks, so that each topic has one entry in the response."""
     by_topic: dict[object, T] = {}
     whole: list[T] = []
     async for topic in slices.each(topics):
@@ -139,13 +148,22 @@ async def decide_in_parts(
     refuse: Callable[[Sequence[Item], KafkaError], Answer],
     count: Callable[[Sequence[Item], MetadataImage], int | Steps[int]],
 ) -> list[Answer]:
-    """Have the controller decide on `items`; an answer for each part, in order.
+    """Have the controller decide on `items` in chunks. Returns each chunk's result, in order.
 
-    `weigh` gives the most records an item needs. If the total could exceed the limit for one
-    request, `count` measures it before anything is written. `refuse` builds the answer for a part
-    that cannot be decided. Items that share a `name` come last and in one part, so that the
-    controller sees the duplicates and refuses them. It answers once for each distinct `given`
-    (default: `name`), so two copies of each are enough.
+    Items that share a `name` come last and in the same chunk, so that the controller sees the
+    duplicates and refuses them.
+
+    Args:
+        node: The node, which must be the active controller.
+        items: The topics or other resources of the request.
+        decide: Makes the decision for one chunk.
+        name: The key by which items are duplicates.
+        given: The key by which the controller reports results, `name` by default. Only two items
+            with the same key are kept, which is enough to get its error.
+        weigh: The most records that an item can need.
+        refuse: Builds the result for a chunk that cannot be decided.
+        count: The exact number of records that a chunk needs. It is called before anything is
+            written, if the weights exceed the limit for one request.
     """
     parts, weight = await _cut(node, items, name, given or name, weigh)
 
@@ -178,7 +196,7 @@ async def refuse_in_parts(
     refuse: Callable[[Sequence[Item], KafkaError], Answer],
     error: KafkaError,
 ) -> list[Answer]:
-    """The answers to parts of a request that is refused as a whole."""
+    """Refuse a whole request with `error`, chunk by chunk. Returns each chunk's result."""
     return [refuse(part, error) async for part in node.slices.each(pieces(items), at_once=1)]
 
 
@@ -189,7 +207,7 @@ async def _cut(
     given: Callable[[Item], object],
     weigh: Callable[[Item], int],
 ) -> tuple[list[Sequence[Item]], int]:
-    """The items in parts, at least one, and what they weigh together."""
+    """Split the items into at least one chunk. Returns the chunks and their total weight."""
     if len(items) == 1:
         return [items], weigh(items[0])
     slices = node.slices

@@ -1,8 +1,8 @@
 """Delays the large requests of client addresses that have blocked the event loop.
 
-Some steps of a request cannot be cut into slices. What one takes beyond 2 ms of processor time is
-charged to the client's address, which may use 1 % of the loop's time that way, and 0.1 s at once.
-Connections between nodes are never charged or delayed.
+Some steps of a request cannot be split into time slices. The processor time that such a step takes
+beyond 2 ms is charged to the client's address. An address may use 1 % of the event loop's time in
+this way, with bursts of up to 0.1 s. Connections between nodes are never charged or delayed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from barnabas.server.scheduling.meter import Longest
 
 FREE_STEP_NS: Final = 2_000_000
+#: An address may use one part in this many of the event loop's time.
 SHARE: Final = 100
 BURST_NS: Final = 100_000_000
 MAX_DELAY_NS: Final = 5_000_000_000
@@ -28,7 +29,8 @@ class CpuThrottle:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        #: Nanoseconds used and when that was counted, by address; least recently charged first.
+        #: For each address, the nanoseconds that it owes and when that was computed. The least
+        #: recently charged address comes first.
         self._used: dict[str, tuple[int, int]] = {}
 
     def charge_longest(self, connection: Connection, longest: Longest) -> None:
@@ -39,7 +41,7 @@ class CpuThrottle:
             self.charge(connection, longest.longest_ns - FREE_STEP_NS)
 
     def charge(self, connection: Connection, ns: int) -> None:
-        """Count time for which others had to wait."""
+        """Charge a client's address for `ns` nanoseconds in which other clients had to wait."""
         if connection.traffic_class != CLIENT:
             return
         address = connection.peer[0]

@@ -17,7 +17,7 @@ REPEAT_MS: Final = 60_000
 
 
 class LimitLog:
-    """One warning a minute, however many requests are refused."""
+    """Logs the warning `text` at most once a minute, however many requests are refused."""
 
     def __init__(self, clock: Clock, text: str) -> None:
         self._clock = clock
@@ -25,12 +25,12 @@ class LimitLog:
         self._next_ms = clock.monotonic_ms()
 
     def note(self) -> None:
-        """A request is refused."""
+        """Log the warning for a refused request, unless it was logged in the last minute."""
         if self._is_due():
             log.warning("%s", self._text)
 
     def note_about(self, topic: str, partition: int) -> None:
-        """Like `note`, for a text with `%s-%d` in it."""
+        """Like `note`, for a text in which `%s-%d` stands for a partition."""
         if self._is_due():
             log.warning(self._text, topic, partition)
 
@@ -43,7 +43,11 @@ class LimitLog:
 
 
 def allowance_of(node: NodeContext, setting: str, what: str, command: str) -> Allowance:
-    """The allowance that `setting` gives to `what`. Its warning suggests running `command`."""
+    """Create the `Allowance` for a memory limit that the config `setting` sets.
+
+    Its warning says that `what` have reached the limit, and suggests running `barnabas <command>`
+    to find the client.
+    """
     limit = node.config.get_int(setting)
     text = (
         f"requests are refused: {what} have reached {setting}={limit}, or unusually large ones "

@@ -1,4 +1,9 @@
-"""Limits of the server that are not Kafka configs, each with its reason."""
+"""The server's fixed limits, which are not Kafka configs, each with its reason.
+
+A *frame* is one request as it arrives on the socket. An *element* is an entry of any array in a
+request. A *sweep* is the periodic check of all connections, and a *tick* is the time between two
+sweeps.
+"""
 
 from __future__ import annotations
 
@@ -6,23 +11,25 @@ from typing import Final
 
 from barnabas.wire.apis import keys
 
-#: Array elements of one request, of all its arrays together: nine for each of 10,000 topics. Apache
-#: Kafka's limit is the frame; an element takes 100 to 400 bytes once it is decoded, and large
-#: requests are decoded one after the other.
+#: The most elements in one request, over all of its arrays. It allows nine for each of 10,000
+#: topics. Apache Kafka limits only the frame's size. But a decoded element takes 100 to 400 bytes,
+#: and large requests are decoded one after the other.
 REQUEST_ELEMENTS: Final = 90_000
 
-#: For requests that name at most one group or node and have no list of topics.
+#: The element limit for requests that name at most one group or node, and list no topics.
 FEW_ELEMENTS: Final = 1_000
-#: For JoinGroup: a member's assignors. Clients have up to five.
+#: The element limit for JoinGroup, which lists a member's assignors. Clients have up to five.
 PROTOCOL_ELEMENTS: Final = 50
-#: For requests handled in one step: 10,000 partitions in as many topics. Also for markers: 6,000
-#: transactions may end at once after a coordinator fails, and each producer is remembered for a
-#: day.
+#: The element limit for requests that are handled in one step. It allows 10,000 partitions in as
+#: many topics. It also applies to transaction markers: 6,000 transactions may end together after a
+#: coordinator fails, and each of their producers is remembered for a day.
 MANY_ELEMENTS: Final = 20_000
-#: For elections and quotas: thousands of partitions or users.
+#: The element limit for elections and for changes of quotas, users and ACLs. It allows thousands of
+#: partitions or users.
 DECIDED_ELEMENTS: Final = 5_000
-#: For requests with the most memory per element: fetch sessions (25,000 partitions in as many
-#: topics, or 50,000 in few), committed offsets, topic deletions, configs and topologies.
+#: The element limit for the requests that need the most memory per element: fetches, committed
+#: offsets, topic deletions, configs and topologies. A fetch session can have 25,000 partitions in
+#: as many topics, or 50,000 in a few.
 COSTLY_ELEMENTS: Final = 50_000
 _FEWER: Final = {
     **dict.fromkeys(keys("JoinGroup"), PROTOCOL_ELEMENTS),
@@ -90,111 +97,127 @@ _FEWER: Final = {
         COSTLY_ELEMENTS,
     ),
 }
-#: By API key.
+#: The element limit of each API, indexed by API key.
 ELEMENTS_OF: Final = tuple(_FEWER.get(key, REQUEST_ELEMENTS) for key in range(128))
 
 
-#: Shared receive buffer of a listener. A read larger than this goes on in the next callback.
+#: The size of the receive buffer that a listener's connections share. Any further bytes are read in
+#: the next callback.
 SCRATCH_BYTES: Final = 256 * 1024
 
-#: A refused Produce above this size is charged to its address (`cpu_throttle.py`).
+#: A Produce above this size that is refused as too large is charged to the client's address
+#: (`cpu_throttle.py`).
 BULK_BYTES: Final = 64 * 1024
 
-#: The most that is read at once of a larger frame: some ten microseconds.
+#: The most bytes of a large frame that are read in one call, which then takes some tens of
+#: microseconds.
 READ_BYTES: Final = 96 * 1024
 
-#: First allocation for a frame that has not arrived whole. Grows by doubling, so that a frame that
-#: only promises to be large costs at most twice what has arrived (Kafka allocates what is promised).
+#: The first allocation for a frame that has arrived only in part. The buffer grows by doubling, so
+#: a frame that merely claims to be large costs at most twice what has arrived. Kafka allocates the
+#: claimed size.
 FRAME_FIRST_BYTES: Final = 16 * 1024
 
-#: The longest request that carries no records, if `socket.request.max.bytes` is not less: 90,000
-#: elements with names of eighty characters.
+#: The largest request that carries no records, unless `socket.request.max.bytes` is lower. It
+#: allows 90,000 elements with names of eighty characters.
 PLAIN_REQUEST_BYTES: Final = 8 * 1024 * 1024
 
-#: A connection that has delivered a frame of n bytes may have n bytes (up to this) allocated at once.
+#: Once a connection has delivered a frame of n bytes, its later frames get up to n bytes in their
+#: first allocation. This is the limit on n.
 FRAME_TRUSTED_BYTES: Final = 4 * 1024 * 1024
 
-#: Frames waiting behind a parked request on one connection, beyond which reading stops. Kafka takes
-#: one request at a time; a pipelining client has a handful in flight.
+#: A connection stops reading when this many bytes or frames are queued behind a waiting request.
+#: Kafka handles one request at a time, and a pipelining client has only a handful in flight.
 BACKLOG_BYTES: Final = 1024 * 1024
 BACKLOG_FRAMES: Final = 256
 
-#: Requests of one connection that begin in one turn of the loop; a read may hold ten thousand. A
-#: small one takes 10 to 40 microseconds.
+#: The most requests that one connection starts in one iteration of the event loop. A single read
+#: may hold ten thousand, and a small one takes 10 to 40 microseconds.
 REQUESTS_AT_ONCE: Final = 64
 
-#: How long a JoinGroup, a SyncGroup or a request queued at the response limiter keeps waiting after
-#: its client has closed. A new group is answered within `group.initial.rebalance.delay.ms`, 3 s.
+#: How long a request keeps waiting after its client has closed its side of the connection. This
+#: applies to JoinGroup, SyncGroup and requests queued at the response limiter. It is longer than
+#: the 3 s of `group.initial.rebalance.delay.ms`, within which a new group gets its response.
 MEMBER_GONE_MS: Final = 5_000
 
-#: Produce requests of one connection that may wait for their acknowledgement at the same time.
+#: The most bytes and the most Produce requests of one connection that may be waiting for their
+#: acknowledgements.
 PENDING_BYTES: Final = 32 * 1024 * 1024
 PENDING_REQUESTS: Final = 1024
 
-#: Waiting Produce requests of all connections. Above this no frame grows until some are answered.
+#: The most bytes of waiting Produce requests, over all connections. Above this, no incomplete frame
+#: gets more memory until some of those requests are complete.
 PARKED_BYTES: Final = 128 * 1024 * 1024
 
-#: Period of the sweep over idle connections and over acknowledgements that ran out of time.
+#: The time between sweeps, which close idle connections and time out acknowledgements.
 SWEEP_INTERVAL_MS: Final = 250
 
-#: Longest client id kept for logs and caches of a connection.
+#: The longest client id that a connection caches, to avoid decoding it in every request.
 HEADER_CACHE_BYTES: Final = 512
 
-#: Frames of all connections that are incomplete or wait for their turn (`memory_budget.py`), unless
-#: `queued.max.request.bytes` says otherwise. Beyond it frames wait for each other.
+#: The memory for frames that are incomplete or queued, over all connections (`memory_budget.py`).
+#: `queued.max.request.bytes` overrides it. Beyond it, frames wait for others to release memory.
 RECEIVE_BYTES: Final = 16 * 1024 * 1024
+#: How much of the shared receive buffer one read may fill while that memory is exhausted.
 SCRATCH_TIGHT_BYTES: Final = 16 * 1024
 
-#: A separate budget for frames that throttled clients have already sent. The excess counts against
-#: the normal budget, and those connections are closed when others wait for memory.
+#: A separate budget for the frames that throttled clients have already sent. Any excess counts
+#: against the normal budget, and those connections are closed when others are waiting for memory.
 MUTED_BYTES: Final = 64 * 1024 * 1024
 
-#: After a read below `TRICKLE_BYTES` that leaves a frame incomplete, the kernel is asked to wait
-#: for the rest, up to `EXPECTED_BYTES`: tiny reads are expensive.
+#: Tiny reads are expensive. So if a read of less than `TRICKLE_BYTES` leaves a frame incomplete,
+#: the kernel is asked to wait for the rest of the frame, up to `EXPECTED_BYTES`.
 TRICKLE_BYTES: Final = 1024
 EXPECTED_BYTES: Final = 4096
 
-#: While a frame waits for memory, others must grow by 16 KiB per sweep (64 KiB/s) after a second.
+#: The slowest that a frame may arrive while another is waiting for memory. After the first second
+#: (4 ticks), it must average 16 KiB per tick, which is 64 KiB/s.
 FRAME_PATIENCE_TICKS: Final = 4
 FRAME_LEAST_TICK_BYTES: Final = 16 * 1024
 
-#: Bytes of records that one Fetch response holds in memory at most. Clients ask for up to 50 MiB by
-#: default; returning less is always allowed, and bounds what a client that never reads can hold.
+#: The most bytes of records that one Fetch response holds in memory. Clients ask for up to 50 MiB
+#: by default. Returning less is always allowed, and it bounds the memory held for a client that
+#: never reads.
 FETCH_RESPONSE_BYTES: Final = 8 * 1024 * 1024
 
-#: Larger responses count as unsent memory as soon as they are queued.
+#: A response above this size counts towards `UNSENT_BYTES` as soon as it is queued.
 UNSENT_NOTED_BYTES: Final = 128 * 1024
 #: The interval between checks of whether a response has been fully sent.
 RECOUNT_MS: Final = 100
 
-#: Unsent responses of all clients. Above this a Fetch returns only `FETCH_LEAST_BYTES`.
+#: The memory for the unsent responses of all clients. Above this, a Fetch returns only
+#: `FETCH_LEAST_BYTES`.
 UNSENT_BYTES: Final = 16 * 1024 * 1024
 FETCH_LEAST_BYTES: Final = 64 * 1024
-#: The same for followers: several frozen ones, each with a whole response, do not slow the others.
+#: The memory for unsent responses to followers. It is large enough that several frozen followers,
+#: each holding a full response, do not slow the others.
 REPLICA_UNSENT_BYTES: Final = 64 * 1024 * 1024
 
-#: The response size for a connection's first Fetch, and for a client that has not read the last
-#: response. It grows by `FETCH_GROWTH` for a client that has. Filling the kernel's buffers takes
-#: milliseconds, which clients that never read must not cause.
+#: The response size for a connection's first Fetch, and for a client that has not read its last
+#: response. It grows by the factor `FETCH_GROWTH` for a client that has. Filling the kernel's
+#: buffers takes milliseconds, and clients that never read must not cause that work.
 FETCH_FIRST_BYTES: Final = 64 * 1024
 FETCH_GROWTH: Final = 8
 
-#: Large responses between checks that the client has read the last one. A check costs as much as
-#: finding the records.
+#: How many large responses are sent between two checks that the client has read the last one. A
+#: check costs as much as finding the records.
 FETCH_SPARED: Final = 8
 
-#: The largest response sent without yielding to other clients: a little more than clients request.
+#: The largest response that is sent without first yielding to other clients. It is a little more
+#: than clients request.
 FETCH_AT_ONCE_BYTES: Final = 2 * 1024 * 1024
 
-#: What a Fetch still returns when response memory is exhausted, so that clients that do not read
-#: cannot block small events. It is below the memory allowed for each connection.
+#: The bytes that a Fetch still returns when response memory is exhausted, so that clients that do
+#: not read cannot block small events. It is less than the memory allowed for each connection.
 FETCH_CROWDED_BYTES: Final = 16 * 1024
+#: How long a client may leave a response unread while response memory is short.
 UNSENT_PATIENCE_TICKS: Final = 40
 
-#: Names of topics in the subscriptions of consumer groups, whether the topics exist or not: 120,000 of
-#: them. Members that read the same count once. Beyond it a member may name ten.
+#: The memory for topic names in the subscriptions of consumer groups, whether the topics exist or
+#: not. It holds 120,000 names. Members with the same subscription count once. Beyond the limit, a
+#: new subscription may name only ten topics.
 SUBSCRIBED_BYTES: Final = 24 * 1024 * 1024
 
-#: Partitions of all fetch sessions together, half a kilobyte each. Above this, fetches get no
-#: session, which only makes them larger.
+#: The most partitions in all fetch sessions together. Each takes half a kilobyte. Above this, a
+#: client gets no session, which only makes its fetches larger.
 SESSION_PARTITIONS: Final = 300_000

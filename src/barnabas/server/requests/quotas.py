@@ -1,7 +1,8 @@
 """Charges requests to client quotas, and mutes connections that exceed them.
 
-A response is sent at once with its throttle time, and the connection is muted for that long
-(KIP-219). While no quota is set, `active` is false and callers skip the accounting.
+A response is sent immediately with its throttle time. The connection is then *muted* for that long:
+none of its requests are handled (KIP-219). While no quota is set, `Quotas.active` is false and
+callers skip the accounting.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ MS: Final = 1_000_000
 
 
 class Quotas:
-    """The quotas of one node, as the metadata has them."""
+    """The client and connection quotas of one node, kept in step with the metadata."""
 
     def __init__(self, config: BrokerConfig, clock: Clock) -> None:
         samples = config.get_int("quota.window.num")
@@ -44,12 +45,13 @@ class Quotas:
             config.get_int("controller.quota.window.size.seconds") * 1000,
         )
         self.active = False
-        #: The listeners whose connections are metered while a request quota exists.
+        #: The node's listeners. While a `request_percentage` quota exists, each of their
+        #: connections has a `Meter`, which measures its time on the event loop.
         self.listeners: Sequence[ListenerContext] = ()
         self._now_ns = clock.monotonic_ns
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """A new image is committed: its quotas hold from now on."""
+        """Apply the quotas of a newly committed image."""
         del old
         if delta.client_quotas is not None:
             for name in self.connections.set(new.client_quotas.entities):
@@ -60,11 +62,11 @@ class Quotas:
                 self._meter_all(listener.connections)
 
     def new_meter(self) -> Meter | None:
-        """A meter for a new connection, if a request quota exists."""
+        """A meter for a new connection, or None if no `request_percentage` quota exists."""
         return Meter(self._now_ns) if self.clients.request.limits else None
 
     def _meter_all(self, connections: Iterable[Connection]) -> None:
-        """Give or take meters after a change of quotas."""
+        """Add or remove the connections' meters, after the quotas have changed."""
         wanted = bool(self.clients.request.limits)
         for connection in connections:
             responses = connection.responses
@@ -80,10 +82,10 @@ class Quotas:
     # -- requests --------------------------------------------------------------------------------
 
     def produced(self, request: Request, *, answered: bool) -> int:
-        """Charge an appended Produce, even if its response still waits for the disk. Returns the
-        throttle time in ms.
+        """Charge a Produce once it is appended, and return the throttle time in ms.
 
-        Without an answer (acks=0) the time of the loop does not count, as with Kafka.
+        The response may still be waiting for the disk. `answered` is False for acks=0. As in Kafka,
+        such a request's processing time is not charged.
         """
         connection, now_ms = request.connection, self._now_ns() // MS
         throttle_ms = self.clients.produce.add(
@@ -97,8 +99,11 @@ class Quotas:
         return throttle_ms
 
     def fetched(self, request: Request, size: int) -> int:
-        """Charge a Fetch response of `size` bytes. Returns the throttle time in ms; if there is
-        one, the response must be empty and is not charged."""
+        """Charge a Fetch response of `size` bytes, and return the throttle time in ms.
+
+        If the client is throttled, the bytes are not charged and the caller must send an empty
+        response.
+        """
         connection, now_ms = request.connection, self._now_ns() // MS
         user, client_id = connection.principal.name, connection.client_id
         throttle_ms = self.clients.fetch.add(user, client_id, size, now_ms)
@@ -111,8 +116,11 @@ class Quotas:
         return throttle_ms
 
     def answered(self, request: Request, throttle_ms: int, *, exempt: bool) -> int:
-        """Charge any other request. Returns the throttle time in ms, at least `throttle_ms`.
-        `exempt` is for requests between nodes."""
+        """Charge a request other than Produce and Fetch, and return the throttle time in ms.
+
+        The result is at least `throttle_ms`. An `exempt` request, one between nodes, is not
+        charged.
+        """
         connection = request.connection
         meter = connection.responses.meter
         if meter is not None:
@@ -138,10 +146,11 @@ class Quotas:
 
 
 class Mutations:
-    """What one request may create and delete (KIP-599).
+    """Charges the partitions that one request creates or deletes to the mutation quota (KIP-599).
 
-    From some version on, clients know the error of a request that is above the limit; an older one
-    gets what it asks for and is throttled afterwards.
+    From API version `strict_from` on, a request over the quota is refused with
+    THROTTLING_QUOTA_EXCEEDED. Older clients do not know that error, so their requests succeed and
+    they are throttled afterwards.
     """
 
     __slots__ = ("_now_ms", "_quotas", "_request", "_strict", "_throttle_ms", "_throttled_at")
@@ -155,8 +164,10 @@ class Mutations:
         self._throttled_at = 0
 
     def take(self, partitions: int) -> None:
-        """Count `partitions` that are created or deleted. Raises KafkaError
-        THROTTLING_QUOTA_EXCEEDED."""
+        """Charge for creating or deleting `partitions` partitions.
+
+        Raises `KafkaError` THROTTLING_QUOTA_EXCEEDED if the request must be refused.
+        """
         if not self._quotas.active:
             return
         request, now_ms = self._request, self._now_ms()
@@ -174,5 +185,5 @@ class Mutations:
 
     @property
     def throttle_ms(self) -> int:
-        """For how long the client is throttled from now on."""
+        """The client's remaining throttle time."""
         return max(0, self._throttle_ms - (self._now_ms() - self._throttled_at))

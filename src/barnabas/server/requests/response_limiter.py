@@ -1,8 +1,16 @@
-"""Bounds the memory of large responses: one is built at a time, and equal requests share its bytes.
+"""Bounds the memory of large responses: they are built one at a time, and equal requests share one.
 
-A 20-byte request can ask for thousands of elements, which take ten times their encoded size while the
-response is built. The next large response starts when the last is encoded and there is memory for
-its bytes (`memory_budget.py`). After a restart all clients ask for all topics; one encoding serves them.
+A 20-byte request can ask for thousands of elements, which take ten times their encoded size while
+the response is being built. So a request with a large response goes through a `ResponseLimiter`:
+
+1. `begin` waits until no other response is being built, and there is memory for unsent responses
+   (`memory_budget.py`). The request then *holds* the limiter.
+2. The handler builds and encodes the response, and passes it to `made`. That sends the same bytes
+   to all waiting requests that are equal, and caches them for later ones.
+3. `end` releases the limiter for the next request.
+
+Sharing matters after a restart, when all clients ask for all topics. A shared response is never
+built from older metadata than the node had when the request began to wait.
 """
 
 from __future__ import annotations
@@ -27,15 +35,16 @@ if TYPE_CHECKING:
     from barnabas.server.requests.authorization import Authorization
 
 _CORRELATION: Final = Struct(">i")
-#: A response with at most this many partitions is built without yielding the loop.
+#: A response with at most this many partitions is built without yielding to the event loop.
 AT_ONCE: Final = 4 * SLICE
-#: The lifetime and total size of responses cached for identical requests.
+#: How long responses are cached for identical requests, and their total size.
 KEPT_MS: Final = 5_000
 KEPT_BYTES: Final = 4 << 20
-#: Addresses that are remembered.
+#: The most client addresses for which a limiter remembers when it last served them.
 SERVED: Final = 1_000
-#: Limiters by API, so that Metadata does not wait behind offset lookups, which may need the disk,
-#: and neither waits behind administration (0).
+#: The number of the limiter that each API uses. All other APIs, such as administration, share
+#: limiter 0. This keeps Metadata from waiting behind offset lookups, which may need the disk, and
+#: keeps both from waiting behind administration.
 LIMITER_OF: Final = {
     "Metadata": 1,
     "ListOffsets": 2,
@@ -43,14 +52,18 @@ LIMITER_OF: Final = {
     "FindCoordinator": 2,
     "OffsetForLeaderEpoch": 2,
 }
-#: Bytes of the frames that may wait at one limiter. Frames up to `UNCOUNTED_BYTES` are exempt.
+#: The most bytes of requests that may wait at one limiter. Requests of up to `UNCOUNTED_BYTES` are
+#: not counted.
 WAITING_BYTES: Final = 8 << 20
 UNCOUNTED_BYTES: Final = 16 << 10
 
 
 class Body:
-    """A response without its correlation id. `offset` is the metadata offset before it was built;
-    `holders` counts the clients that have not read all of it."""
+    """An encoded response without its correlation id, which several clients can share.
+
+    `offset` is the metadata offset from before it was built. `holders` counts the clients that have
+    not read all of it.
+    """
 
     __slots__ = ("cache_key", "holders", "offset", "pieces", "size")
 
@@ -73,7 +86,11 @@ class Common(list[Buffer | Span]):
 
 
 class Waiter(NamedTuple):
-    """A waiting request. `offset` is the latest metadata offset that its client may have seen."""
+    """A request that waits at a limiter.
+
+    `offset` is the latest metadata offset that its client may have seen. `granted` becomes True
+    when the request gets the limiter, or False if it no longer needs to build a response.
+    """
 
     request: Request
     cache_key: Hashable
@@ -94,7 +111,7 @@ class ResponseLimiters:
         self._limiters: dict[tuple[int, int], ResponseLimiter] = {}
 
     def of(self, request: Request) -> ResponseLimiter:
-        """Where the response to a request waits, if it is large."""
+        """The limiter at which a request waits if its response is large."""
         connection = request.connection
         key = connection.traffic_class, LIMITER_OF.get(API[request.api_key].name, 0)
         if key not in self._limiters:
@@ -114,7 +131,7 @@ class ResponseLimiter:
         self._making: Waiter | None = None
         self._making_offset = -1
         self._kept: dict[Hashable, Body] = {}
-        """By cache key, least recently used first."""
+        """The cached responses by cache key, least recently used first."""
         self._served: dict[str, int] = {}
         """For each client address, the value of `_count` when it was last served."""
         self._recipients: OrderedDict[ResponseQueue, None] = OrderedDict()
@@ -123,8 +140,11 @@ class ResponseLimiter:
         self._recheck_scheduled = False
 
     def cache_key(self, request: Request) -> Hashable:
-        """A key that is equal for requests with equal responses, given the same metadata. None if
-        the response cannot be shared. Call it while the request still has its frame."""
+        """A key that is equal for requests that get equal responses from the same metadata.
+
+        Returns None if the response cannot be shared. Call this before the request's frame is
+        released.
+        """
         connection = request.connection
         if connection.quotas.active or not request.frame:
             return None  # the response may carry a throttle time
@@ -139,18 +159,22 @@ class ResponseLimiter:
 
     @property
     def busy(self) -> bool:
-        """Whether a large answer would have to wait."""
+        """Whether a request with a large response would have to wait."""
         return self._making is not None or bool(self._waiting) or self._memory_exhausted()
 
     def _memory_exhausted(self) -> bool:
-        """Slow consumers can fill the response memory for hours. So the limiter blocks only while
-        its own earlier responses are unread."""
+        """Whether the next response must wait for memory.
+
+        Slow consumers can fill the response memory for hours. So a limiter waits only while some of
+        its own earlier responses are unread.
+        """
         return self._memory.answers_wait and any(map(_has_unread, self._recipients))
 
     def _note_sent(self, request: Request) -> None:
         responses = request.connection.responses
         responses.gated = True
-        for _ in range(min(len(self._recipients), 2)):  # check more than are added
+        # Check two entries for each one that is added, so that the table can shrink.
+        for _ in range(min(len(self._recipients), 2)):
             oldest, _ = self._recipients.popitem(last=False)
             if _has_unread(oldest):
                 self._recipients[oldest] = None
@@ -161,14 +185,17 @@ class ResponseLimiter:
         self._note_sent(request)
 
     def claim(self, request: Request) -> bool:
-        """As `begin`, if that needs no wait; whether it is the request's turn."""
+        """Take the limiter if that needs no wait. Returns whether the request now holds it."""
         if not self.busy:
             self._choose([self._asked(request, None)])
         return self._is_making(request)
 
     async def begin(self, request: Request, cache_key: Hashable) -> bool:
-        """Wait for the turn to build a response; `end` must follow. False if there is nothing to
-        do, because the client is gone or has received a shared response."""
+        """Wait until the request holds the limiter. The caller must then call `end`.
+
+        Returns False if no response has to be built, because the client is gone or has received a
+        shared response.
+        """
         if self._is_making(request):
             return True
         asked = self._asked(request, cache_key)
@@ -185,7 +212,10 @@ class ResponseLimiter:
         return await asked.granted
 
     def made(self, request: Request, pieces: list[Buffer | Span]) -> Payload:
-        """Cache an encoded response, and send it to the waiters with an identical request."""
+        """Cache an encoded response, and send it to the waiters with an identical request.
+
+        Returns the payload to send for `request` itself.
+        """
         making = self._making
         if making is None or request is not making.request or making.cache_key is None:
             return pieces
@@ -217,8 +247,10 @@ class ResponseLimiter:
         )
 
     def _shed_waiters(self) -> None:
-        """While waiting frames exceed the limit, close the newest of the address with most
-        bytes."""
+        """Close connections until the waiting requests are within `WAITING_BYTES`.
+
+        Each step drops the newest request of the address that has the most bytes waiting.
+        """
         sizes: Counter[str] = Counter()
         waiting: dict[str, list[Waiter]] = {}
         for each in self._waiting:
@@ -249,11 +281,12 @@ class ResponseLimiter:
         patient_ms = self._node.clock.monotonic_ms() - MEMBER_GONE_MS
         for each in waiting:
             connection = each.request.connection
-            # A client that has sent EOF is probably gone; only a write would show it.
+            # A client that has sent EOF is probably gone, but only a write would prove it.
             if connection.gone or (connection.ended and each.since_ms < patient_ms):
                 each.granted.set_result(False)
                 connection.close()
-                each.request.no_response()  # what was sent behind it holds memory until then
+                # The requests queued behind this one hold memory until it is finished.
+                each.request.no_response()
         if self._making is None and not self._memory_exhausted():
             self._choose([each for each in waiting if not each.granted.done()])
         if waiting and not self._recheck_scheduled:
@@ -261,8 +294,11 @@ class ResponseLimiter:
             self._node.clock.call_later(RECOUNT_MS, self._recheck)
 
     def _choose(self, waiting: list[Waiter]) -> None:
-        """Pick the response with most waiters, else the least recently served address. So a client
-        that keeps sending different requests delays only itself."""
+        """Give the limiter to one of the waiting requests.
+
+        The response with the most waiters goes first, and then the address that was served least
+        recently. So a client that keeps sending different requests delays only itself.
+        """
         if not waiting:
             return
         wanted = Counter(each.cache_key for each in waiting if each.cache_key is not None)

@@ -1,4 +1,7 @@
-"""Encodes responses, large ones in time slices, and charges them to quotas."""
+"""Encodes responses and charges them to quotas.
+
+A large response is encoded in *slices* of 32 array elements, and other work can run between them.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,15 @@ from barnabas.wire.apis import API
 from barnabas.wire.message import Message
 
 _CORRELATION: Final = Struct(">i")
-#: What is written at once; the rest of a larger answer in slices (elements: 32 times as many).
+#: The slices that are encoded immediately. The rest of a larger response goes through the
+#: scheduler.
 SLICES_AT_ONCE: Final = 4
-#: A larger answer is sent as several buffers.
+#: A response above this size is sent as several buffers.
 PIECE_BYTES: Final = 64 * 1024
 
 
 def response_header(request: Request, flexible: bool) -> bytearray:
-    """The response header; ApiVersions always answers with the old one (KIP-511)."""
+    """Encode the response header. ApiVersions always uses the non-flexible header (KIP-511)."""
     head = bytearray(_CORRELATION.pack(request.correlation_id))
     if flexible and request.api_key != API_VERSIONS:
         head.append(0)
@@ -29,19 +33,21 @@ def response_header(request: Request, flexible: bool) -> bytearray:
 
 
 def encode_response(request: Request, message: Message, flexible: bool) -> bytearray:
-    """Header and body of an answer."""
+    """Encode the header and body of a response in one step."""
     out = response_header(request, flexible)
     codec.writer(type(message), request.api_version)(message, out)
     return out
 
 
 def charge(request: Request, response: Any) -> None:
-    """Charge a response to the request quota and set its throttle time. Not for Produce and
-    Fetch."""
+    """Charge a response to the request quota, and set its throttle time.
+
+    Produce and Fetch do not use this.
+    """
     quotas = request.connection.quotas
     if not quotas.active:
         return
-    own_ms = getattr(response, "throttle_time_ms", 0)  # a few have no such field
+    own_ms = getattr(response, "throttle_time_ms", 0)  # a few responses have no such field
     exempt = API[request.api_key].internal
     throttle_ms = quotas.answered(request, own_ms, exempt=exempt)
     if throttle_ms > own_ms:
@@ -55,7 +61,8 @@ async def send(
     out = response_header(request, flexible)
     writing = begin_writing(response, request.api_version, out)
     if writing is None:
-        request.respond([out] if len(out) > PIECE_BYTES else out)  # a list counts as unsent
+        # Pass a large buffer in a list, because only lists count towards the unsent memory.
+        request.respond([out] if len(out) > PIECE_BYTES else out)
     else:
         await write_rest(limiter, request, writing, out)
 
@@ -63,7 +70,10 @@ async def send(
 def begin_writing(
     message: Message, version: int, out: bytearray
 ) -> Generator[None, None, None] | None:
-    """Start encoding a response. None if that finished it, else a generator for the rest."""
+    """Encode the first slices of a response into `out`.
+
+    Returns a generator that encodes the rest, or None if the response is complete.
+    """
     writing = codec.write_in_slices(message, version, out)
     for _ in range(SLICES_AT_ONCE):
         try:
@@ -76,6 +86,7 @@ def begin_writing(
 async def write_rest(
     limiter: ResponseLimiter, request: Request, writing: Generator[None, None, None], out: bytearray
 ) -> None:
+    """Finish the encoding that `begin_writing` started, in time slices, and queue the response."""
     pieces: list[Buffer | Span] = []
     await limiter.slices.run(_cut(writing, out, pieces))
     request.respond(limiter.made(request, [*pieces, out]))
@@ -84,7 +95,7 @@ async def write_rest(
 def _cut(
     writing: Generator[None, None, None], out: bytearray, pieces: list[Buffer | Span]
 ) -> Generator[None, None, None]:
-    """Move the output to `pieces` as it is written: a buffer of megabytes is slow to grow."""
+    """Move the output to `pieces` as it is written, because a large buffer is slow to grow."""
     for _ in writing:
         if len(out) >= PIECE_BYTES:
             pieces.append(bytes(out))

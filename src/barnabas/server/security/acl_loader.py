@@ -1,4 +1,4 @@
-"""The node's authorizer, as its configuration asks for it, and kept up with the metadata's ACLs."""
+"""Creates the configured authorizer, and keeps it up to date with the ACLs in the metadata."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ def make_authorizer(config: BrokerConfig) -> Authorizer:
 
 
 def load_acls(metadata: MetadataStore, authorizer: Authorizer) -> None:
-    """Call once the metadata has caught up. Until then only super users may act, since a deny
-    could be missing."""
+    """Load the metadata's ACLs into the authorizer, now and whenever they change.
+
+    Call this once the metadata has caught up. Until then only super users may act, because a deny
+    ACL could be missing.
+    """
     if not isinstance(authorizer, StandardAuthorizer):
         return
 

@@ -1,4 +1,8 @@
-"""What one secured listener needs for its logins: TLS context, passwords, token keys."""
+"""The credentials that a secured listener needs for logins: TLS context, passwords and token keys.
+
+*Token keys* are the public keys (JWKS) with which an OAuth provider's tokens are verified. All of
+these are reloaded while the node runs.
+"""
 
 from __future__ import annotations
 
@@ -37,21 +41,22 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: The largest frame before login, unless sasl.server.max.receive.size is set. It fits a large
-#: token.
+#: The largest frame that is accepted before login, unless sasl.server.max.receive.size is set. It
+#: is enough for a large token.
 LOGIN_FRAME_BYTES: Final = 64 * 1024
-#: How often key stores and settings are looked at for changes.
+#: How often the key stores and settings are checked for changes.
 RELOAD_MS: Final = 2_000
-#: The least time between two fetches of token keys, and the time after which a failed one is repeated.
+#: The least time between two fetches of the token keys. A failed fetch is retried after
+#: `JWKS_RETRY_MS`.
 JWKS_PAUSE_MS: Final = 1_000
 JWKS_RETRY_MS: Final = 10_000
-#: A certificate with fewer days left gets a warning.
+#: A warning is logged for a certificate that expires in fewer days than this.
 WARN_DAYS: Final = 30
 DAY_MS: Final = 86_400_000
 
 
 class ListenerSecurity:
-    """The security of one listener. `load` must come before the first connection."""
+    """The login settings and credentials of one listener. Call `load` before it accepts."""
 
     def __init__(self, node: NodeContext, connector: Connector, name: str) -> None:
         config = self._config = node.config
@@ -66,7 +71,8 @@ class ListenerSecurity:
         )
         #: Connections that have not logged in yet, oldest first.
         self.pending: dict[Session, None] = {}
-        #: The first expiry in the certificate chain that is in use (wall); None without TLS.
+        #: The earliest expiry in the current certificate chain, in ms since the epoch. None without
+        #: TLS.
         self.expires_ms: int | None = None
         self._mapper = PrincipalMapper("")
         self._passwords: dict[str, str] = {}
@@ -81,7 +87,10 @@ class ListenerSecurity:
         self._closed = False
 
     async def load(self) -> None:
-        """Read the stores and fetch token keys; from then on keep them fresh. Raises `ConfigError`."""
+        """Read the key stores, fetch the token keys, and start refreshing both in the background.
+
+        Raises `ConfigError`.
+        """
         node = self.node
         try:
             await self._read_tls()
@@ -91,7 +100,10 @@ class ListenerSecurity:
         node.spawn(self._keep_fresh())
 
     async def _read_tls(self) -> None:
-        """Use the stores if they have changed. Raises `SecurityConfigError`."""
+        """Switch to the key and trust stores on disk, if they have changed.
+
+        Raises `SecurityConfigError`.
+        """
         run, config = self.node.executor.run, self.node.config
         context = await run(partial(tls_context, config, self.name))
         old = self._tls
@@ -111,7 +123,10 @@ class ListenerSecurity:
                 log.warning("listener %s: the certificate %s %s", self.name, subject, when)
 
     def warn_of_no_users(self) -> None:
-        """Call when the listener begins to serve."""
+        """Warn if the listener allows only SCRAM and no SCRAM user exists.
+
+        Call this when the listener begins to serve.
+        """
         only_scram = self.mechanisms and MECHANISMS.keys() >= set(self.mechanisms)
         is_controller = self.name in self.node.config.controller_listener_names
         if only_scram and not is_controller and not self.node.image.scram.credentials:
@@ -140,15 +155,16 @@ class ListenerSecurity:
                 await self._fetch_keys(validator)
                 self._validator, self._validator_settings = validator, oauth
         self._passwords = settings_of.plain_users(config, self.name) if PLAIN in mechanisms else {}
-        # Never none: a connection of a listener without mechanisms needs no SASL login.
+        # Never replace the mechanisms with an empty list, which would let connections in without a
+        # SASL login.
         self.mechanisms = mechanisms or self.mechanisms
 
     def close(self) -> None:
-        """The listener is closed."""
+        """Stop the background refresh, because the listener is closed."""
         self._closed = True
 
     def accept(self, connection: Connection) -> StreamProtocol:
-        """Put a new connection behind its login, and behind TLS if the listener has it."""
+        """Give a new connection its login `Session`, and wrap it in TLS if the listener uses TLS."""
         session = connection.session = Session(self, connection)
         if self._tls is None:
             return connection
@@ -157,11 +173,11 @@ class ListenerSecurity:
         return TlsStream(connection, self._tls.server, None, session.tls_established)
 
     def user_of(self, certificate: bytes) -> str:
-        """The user that a client's certificate names. Raises `LoginFailed`."""
+        """The user name that a client's certificate maps to. Raises `LoginFailed`."""
         return self._mapper.name(subject_of(certificate))
 
     def exchange(self, mechanism: str) -> ServerExchange:
-        """Begin a login with one of `mechanisms`."""
+        """Start the server's side of a SASL exchange. `mechanism` must be one of `mechanisms`."""
         if mechanism == PLAIN:
             return PlainServer(self._passwords)
         if mechanism == OAUTHBEARER:
@@ -178,7 +194,7 @@ class ListenerSecurity:
         return bool(found and self._validator and self._validator.lacks_key(found[1]))
 
     async def refresh_keys(self) -> None:
-        """Wait for the next fetch of token keys, which all callers share."""
+        """Trigger a fetch of the token keys and wait for it. Concurrent callers share one fetch."""
         if self._next_keys is None:
             self._next_keys = asyncio.Event()
             self.node.spawn(self._fetch_keys_soon(self._next_keys))
@@ -195,7 +211,7 @@ class ListenerSecurity:
             done.set()
 
     def max_reauth_ms(self, mechanism: str) -> int:
-        """How long a login lasts; 0 without an end."""
+        """The longest that a login with `mechanism` stays valid, or 0 for no limit."""
         settings = settings_of.listener_settings(self.node.config, self.name, mechanism)
         return max(0, int(settings.get("connections.max.reauth.ms", 0)))
 
@@ -222,7 +238,10 @@ class ListenerSecurity:
         )
 
     async def _fetch_keys(self, validator: JwtValidator) -> None:
-        """An unreachable provider stops neither the node nor its other mechanisms."""
+        """Fetch the token keys, and log a failure instead of raising it.
+
+        An unreachable provider must not stop the node or its other mechanisms.
+        """
         self._jwks_fetched_ms = self.node.clock.monotonic_ms()
         try:
             await self.node.executor.run(validator.refresh)
@@ -261,19 +280,26 @@ class ListenerSecurity:
 
 
 def certificate_ends(config: BrokerConfig, listener: str) -> list[tuple[str, int]]:
-    """Subject and end (ms since the epoch) of each certificate in a TLS listener's chain. May block."""
+    """The subject and expiry of each certificate in a TLS listener's chain. May block.
+
+    The expiry is in ms since the epoch.
+    """
     from barnabas.host.credentials.certificates import expiries
     from barnabas.host.credentials.keystores import identity_pem
 
     chain = identity_pem(tls_settings(settings_of.listener_settings(config, listener)))
     try:
         return expiries(chain or "")
-    except ValueError:  # OpenSSL takes certificates that this parser refuses
+    except ValueError:
+        # OpenSSL accepts some certificates that this parser rejects.
         return []
 
 
 def checked_stores(config: BrokerConfig, listener: str, old: Stores | None) -> Stores:
-    """A TLS listener's stores, if they may replace `old`. May block. Raises `SecurityConfigError`."""
+    """Read a TLS listener's key and trust stores, and check that they may replace `old`.
+
+    May block. Raises `SecurityConfigError`.
+    """
     from barnabas.host.credentials.tls_renewal import check_renewal, read_stores
 
     given = settings_of.listener_settings(config, listener)
@@ -293,7 +319,7 @@ def checked_stores(config: BrokerConfig, listener: str, old: Stores | None) -> S
 
 
 def tls_context(config: BrokerConfig, listener: str) -> SSLContext | None:
-    """A listener's context, if it has TLS. May block. Raises `SecurityConfigError`."""
+    """A listener's `SSLContext`, or None without TLS. May block. Raises `SecurityConfigError`."""
     if not config.protocols.get(listener, "").endswith("SSL"):
         return None
     from barnabas.host.credentials.keystores import server_context

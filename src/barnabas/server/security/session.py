@@ -1,7 +1,29 @@
 """The login of one connection: TLS, then SASL, and re-authentication (KIP-43, KIP-152, KIP-368).
 
-Until it has logged in, and once its session has ended, a connection may only send the requests
-of a login.
+A connection is *restricted* unless it is logged in: it may send only ApiVersions, SaslHandshake and
+SaslAuthenticate, and any other request closes it. A `Session` has these states:
+
+| state          | fields                     | event                        | next state     |
+|----------------|----------------------------|------------------------------|----------------|
+| new            | not `_logged_in`           | TLS is up, and no SASL       | logged in      |
+|                |                            | SaslHandshake                | authenticating |
+| authenticating | `_exchange` is set         | the last SASL message passes | logged in      |
+|                |                            | a SASL message fails         | failed         |
+| logged in      | `_logged_in`               | its lifetime ends            | expired        |
+|                |                            | SaslHandshake, if `_expires` | authenticating |
+| expired        | `_logged_in`, restricted   | SaslHandshake                | authenticating |
+| failed         | `_failed`                  | a delay passes               | closed         |
+
+A SaslHandshake with an unsupported mechanism also leads to the failed state. After SaslHandshake v1
+the SASL messages arrive in SaslAuthenticate requests, and after v0 as bare frames.
+
+A login has a lifetime if `connections.max.reauth.ms` is set or its token expires. An expired
+connection stays open, so that its client can still re-authenticate. It must use the same mechanism
+and user as before.
+
+A peer that has not logged in must not be able to tie up the node. So until the first login, the
+size and number of its frames are limited, and so are the time that it may take and the number of
+such connections. A failed login is reported only after a delay, which slows down password guessing.
 """
 
 from __future__ import annotations
@@ -20,11 +42,11 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.security.listener_security import ListenerSecurity
 
-#: From the accept to the end of the login.
+#: The time from accepting a connection until its first login must be complete.
 LOGIN_TIMEOUT_MS: Final = 10_000
-#: Connections of one listener that may be logging in; one more closes the oldest.
+#: The most connections of one listener that may be logging in. One more closes the oldest.
 MAX_PENDING: Final = 1_000
-#: Requests that a peer may send before it has logged in.
+#: The most requests that a peer may send before it has logged in.
 MAX_LOGIN_REQUESTS: Final = 8
 #: The least time between two re-authentications.
 REAUTHENTICATION_PAUSE_MS: Final = 1_000
@@ -43,12 +65,13 @@ class Session:
         self._requests = 0
         self._logged_in = self._failed = self._expires = False
         self._reauthenticated_ms = -REAUTHENTICATION_PAUSE_MS
-        #: After SaslHandshake v0, frames are bare SASL messages.
+        #: Whether frames are bare SASL messages without a request header, as after SaslHandshake
+        #: v0.
         self._bare = False
         self.mechanisms = security.mechanisms
 
     def begin(self) -> None:
-        """The connection is accepted."""
+        """Restrict a connection that was just accepted, and start its login timeout."""
         security, connection = self._security, self._connection
         connection.restrict(security.login_frame_bytes)
         self._timer = security.node.ports.network.call_later(LOGIN_TIMEOUT_MS, self._timed_out)
@@ -59,7 +82,7 @@ class Session:
             oldest._connection.fail(f"more than {MAX_PENDING} connections are logging in")
 
     def end(self) -> None:
-        """Stop the timer of the login or of the session."""
+        """Cancel the login timeout or the expiry timer, and stop counting the login as pending."""
         self._security.pending.pop(self, None)
         if self._timer is not None:
             self._timer.cancel()
@@ -70,7 +93,10 @@ class Session:
         )
 
     def tls_established(self, certificate: bytes | None) -> None:
-        """Without SASL, the client's certificate is its login."""
+        """Handle the end of the TLS handshake. Without SASL, this logs the connection in.
+
+        The user is taken from the client's certificate, or is ANONYMOUS if it sent none.
+        """
         if self.mechanisms:
             return
         try:
@@ -81,7 +107,10 @@ class Session:
             self._admit(user)
 
     def intercept(self, frame: bytes | bytearray) -> bool:
-        """A frame has arrived before the login is over; true if it is dealt with."""
+        """Inspect a frame that arrives before the first login is complete.
+
+        Returns True if the frame was consumed here, and False if it should be handled as a request.
+        """
         self._requests += 1
         if self._requests > MAX_LOGIN_REQUESTS:
             self._connection.fail("too many requests before the login")
@@ -94,7 +123,7 @@ class Session:
         return True
 
     def refusal(self) -> str:
-        """Why a request that is no part of a login closes the connection."""
+        """The reason for closing a restricted connection that sent a request other than a login."""
         if self._logged_in:
             return f"the session of {self._connection.principal.name!r} has ended without re-authentication"
         security = self._security
@@ -104,7 +133,7 @@ class Session:
         )
 
     def handshake(self, mechanism: str, version: int) -> ErrorCode:
-        """The client names its mechanism."""
+        """Handle a SaslHandshake, which starts an exchange. Returns the response's error code."""
         if not self.mechanisms or self._exchange is not None or self._failed:
             return ErrorCode.ILLEGAL_SASL_STATE
         if self._logged_in:
@@ -122,22 +151,23 @@ class Session:
 
     @property
     def authenticating(self) -> bool:
-        """Whether a handshake has begun an exchange that is not over."""
+        """Whether a SASL exchange has been started and is not finished."""
         return self._exchange is not None
 
     def lacks_key(self, message: bytes) -> bool:
-        """Whether `step` would refuse a token only because its key is new."""
+        """Whether `message` has an OAuth token whose signing key has not been fetched yet."""
         return self._mechanism == OAUTHBEARER and self._security.lacks_key(message)
 
     async def refresh_keys(self) -> bool:
-        """Wait for the provider's keys; false if the connection has ended meanwhile."""
+        """Wait for the OAuth provider's keys. Returns False if the connection closed meanwhile."""
         await self._security.refresh_keys()
         return not self._connection.closed
 
     def step(self, token: bytes) -> tuple[bytes, int]:
-        """The answer to a SASL message, and at the end the session's lifetime (ms; 0: no end).
+        """Process one SASL message. Returns the reply and the session's lifetime in ms.
 
-        Raises `LoginFailed`; `fail_later` must follow.
+        The lifetime is 0 before the last message, and for a session that never expires. Raises
+        `LoginFailed`, after which the caller must call `fail_later`.
         """
         exchange = self._exchange
         assert exchange is not None
@@ -147,7 +177,8 @@ class Session:
         if self._logged_in and exchange.user != self._connection.principal.name:
             raise LoginFailed("re-authentication must be as the same user")
         if exchange.expires_ms is not None and exchange.expires_ms <= self._clock.wall_ms():
-            # Within the allowed clock skew, but the session would end before its first request.
+            # The token passed only thanks to the allowed clock skew. Its session would end before
+            # the first request.
             raise LoginFailed("the token is not valid: it has expired by the node's clock")
         self._exchange, self._bare = None, False
         lifetime_ms = self._security.max_reauth_ms(self._mechanism)
@@ -162,7 +193,10 @@ class Session:
         return answer, lifetime_ms
 
     def fail_later(self, reason: str | None, response: bytearray | None = None) -> None:
-        """After a delay that slows down guessing: send `response`, log the `reason` if any, and close."""
+        """Fail the login, and close the connection after a delay that slows down guessing.
+
+        `response` is sent just before the close. `reason` is logged, unless it is None.
+        """
         user = self._exchange.user[:100] if self._exchange is not None else ""
         who = f" of {user!r}" if user else ""
         line = f"login{who} on listener {self._security.name} failed: {reason}"

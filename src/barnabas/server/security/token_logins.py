@@ -1,4 +1,7 @@
-"""SCRAM logins with a delegation token: its id is the user name, its secret in Base64 the password."""
+"""SCRAM logins with a delegation token.
+
+The token's id is the user name, and its secret, in Base64, is the password.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from barnabas.server.metadata.image.tokens import token_secret
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
 
-#: Deriving a credential takes about two milliseconds, so the latest ones are kept.
+#: How many derived credentials are cached. Deriving one takes about two milliseconds.
 CACHED_CREDENTIALS: Final = 4_096
 
 
@@ -24,7 +27,10 @@ class TokenLogins:
         self._credential = lru_cache(CACHED_CREDENTIALS)(_derive)
 
     def find(self, mechanism: Mechanism, token_id: str, salt: bytes) -> TokenLogin | None:
-        """The login of a token, expired or not; None if it is unknown or tokens are disabled."""
+        """The credential, owner and expiry of a token, even an expired one.
+
+        Returns None if the token is unknown, or if tokens are disabled.
+        """
         key = self._node.config.get_str_or_none("delegation.token.secret.key")
         token = self._node.image.delegation_tokens.tokens.get(token_id)
         if not key or token is None or not token.owner.startswith("User:"):
