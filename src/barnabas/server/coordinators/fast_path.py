@@ -1,15 +1,17 @@
 """A fast path for the heartbeats and offset commits that members of classic groups repeat.
 
-A request is looked up by its bytes (for a commit, those before the offset) instead of being decoded.
-The cache is filled when such a request is first decoded. Everything that may have changed since is
-checked each time: authorizer, topics, shard, member and generation. A miss or a failed check takes
-the normal path (`handlers/heartbeat.py`, `handlers/offset_commit.py`).
+Instead of being decoded, a request is looked up in a cache by its bytes. For a commit, the key is
+the bytes before the offset. A request enters the cache when it is first decoded. Everything that
+may have changed since then is checked on every use: authorization, topics, shard, member and
+generation. After a cache miss or a failed check, the request takes the normal path
+(`handlers/heartbeat.py`, `handlers/offset_commit.py`).
 
-It exists for consumers that commit after every record. With librdkafka and synced writes, such a
-commit costs the node about a third less processor time, and over 90 % less if commits are pipelined.
+The fast path exists for consumers that commit after every record. With librdkafka and synced
+writes, such a commit costs the node about a third less processor time, and over 90 % less if
+commits are pipelined.
 
-Here a Heartbeat does not wait for other records of its partition to commit: as in Kafka, it only
-confirms that a stable group is unchanged.
+On this path a Heartbeat's response does not wait for other records of its partition to commit. As
+in Kafka, it only confirms that a stable group is unchanged.
 """
 
 from __future__ import annotations
@@ -45,9 +47,10 @@ if TYPE_CHECKING:
     from barnabas.wire.message import Message
     from barnabas.wire.messages.heartbeat_request import HeartbeatRequest
 
-#: Cached requests, about 700 bytes each. At the limit the whole cache is cleared.
+#: The most requests in the cache, at about 700 bytes each. A full cache is cleared entirely.
 KNOWN_MAX: Final = 32_768
-#: Longer requests are not cached: clients choose the group, member and topic names in them.
+#: Longer requests are not cached, because clients choose the group, member and topic names that
+#: make up their size.
 KEY_BYTES_MAX: Final = 512
 
 EPOCH_FROM: Final = 6
@@ -55,8 +58,8 @@ IDS_FROM: Final = 10
 _MS: Final = 1_000_000
 _CORRELATION: Final = Struct(">i")
 _OFFSET_EPOCH: Final = Struct(">qi")
-#: The bytes after the offset and leader epoch of a commit: empty or null metadata and, in flexible
-#: versions, the empty tags of partition, topic and request.
+#: The bytes that may follow the offset and leader epoch in a cached commit. They are the empty or
+#: null metadata and, in flexible versions, the empty tagged fields of partition, topic and request.
 _PLAIN_END: Final = (b"\0\0", b"\xff\xff")
 _FLEXIBLE_END: Final = (b"\x01\0\0\0", b"\0\0\0\0")
 
@@ -69,7 +72,7 @@ class KnownRequests:
         self._count = 0
 
     def table(self) -> dict[bytes, Any]:
-        """A new table, for one version of one API."""
+        """Create and register the cache's table for one version of one API."""
         self.tables.append({})
         return self.tables[-1]
 
@@ -89,14 +92,21 @@ class Shortcut(Protocol):
     """The fast path for one version of an API."""
 
     def take(self, request: Request) -> bool:
-        """Answer the request, now or later. False, with no side effect: use the normal path."""
+        """Try to handle the request, and return True if it has been or will be responded to.
+
+        False means that nothing was changed and the request must take the normal path.
+        """
 
     def learn(self, message: Any) -> None:
         """Cache a decoded request, so that the next identical one takes the fast path."""
 
 
 class _Known:
-    """A cached request: its shard, and its encoded response without the correlation id."""
+    """A cached request: the member that sends it, its shard, and its response.
+
+    `home` is the offsets topic as it was when the request was cached, and `number` is the group's
+    partition of that topic. `answer` is the encoded response without the correlation id.
+    """
 
     __slots__ = ("answer", "home", "member", "number", "timer")
 
@@ -127,8 +137,11 @@ class _Base:
         self._table: dict[bytes, Any] = known.table()
 
     def _place(self, member: KnownMember, answer: bytes) -> _Known | None:
-        """Locate the member's shard. None if it is not here or the request needs the normal
-        path."""
+        """Build the cache entry for a member's request.
+
+        Returns None if the group's shard is not active on this node, or if the request needs the
+        normal path.
+        """
         runtime = self._runtime
         home = self._node.image.topics.by_name.get(runtime.topic)
         if home is None:
@@ -141,10 +154,10 @@ class _Base:
 
 
 class Heartbeats(_Base):
-    """Heartbeats of one version."""
+    """The fast path for one version of Heartbeat."""
 
     def take(self, request: Request) -> bool:
-        """See `Shortcut`."""
+        """Respond to a cached heartbeat and restart the session. False if it needs the normal path."""
         known: _Known | None = self._table.get(bytes(request.view[request.body :]))
         if known is None:
             return False
@@ -171,9 +184,9 @@ class Heartbeats(_Base):
         return True
 
     def learn(self, message: HeartbeatRequest) -> None:
-        """See `Shortcut`."""
+        """Cache a decoded heartbeat if it comes from a current member of a stable group."""
         if message.unknown_tags:
-            return  # their content may differ in every request
+            return  # unknown tagged fields may differ in every request
         member = KnownMember(
             message.group_id, message.generation_id, message.member_id, message.group_instance_id
         )
@@ -195,7 +208,7 @@ class _KnownCommit(_Known):
 
 
 class _CommitTicket:
-    """A commit that waits for the high watermark (`coordinator.Ticket`)."""
+    """The `Ticket` of a cached commit that waits for the high watermark."""
 
     __slots__ = ("_known", "_request")
 
@@ -204,7 +217,7 @@ class _CommitTicket:
         self._known = known
 
     def answer(self, response: Message) -> None:
-        """Send it; it is encoded already."""
+        """Send the cached, already encoded response. The `response` argument is a placeholder."""
         del response
         request, answer = self._request, self._known.answer
         if request.connection.quotas.active:
@@ -212,7 +225,7 @@ class _CommitTicket:
         request.respond(_CORRELATION.pack(request.correlation_id) + answer)
 
     def fail(self, error: ErrorCode) -> None:
-        """Send a response that says `error`."""
+        """Send an error response."""
         RequestHandle(self._request, self._response).fail(error)
 
     def _response(self, error: ErrorCode = ErrorCode.NONE) -> Message:
@@ -221,7 +234,7 @@ class _CommitTicket:
 
 
 class Commits(_Base):
-    """OffsetCommits of one version: one partition, no metadata."""
+    """The fast path for one version of OffsetCommit, for commits of one partition without metadata."""
 
     def __init__(
         self,
@@ -238,7 +251,7 @@ class Commits(_Base):
         self._learns = version >= EPOCH_FROM and not self._runtime.codec
 
     def take(self, request: Request) -> bool:
-        """See `Shortcut`."""
+        """Append a cached commit and queue its response. False if it needs the normal path."""
         at = request.size - self._tail
         known: _KnownCommit | None = self._table.get(bytes(request.view[request.body : at]))
         if known is None or not request.frame.endswith(self._end):
@@ -274,7 +287,7 @@ class Commits(_Base):
         return True
 
     def learn(self, message: OffsetCommitRequest) -> None:
-        """See `Shortcut`."""
+        """Cache a decoded commit if a current member of a stable group sent it for one partition."""
         found = self._only_place(message)
         if found is None:
             return
@@ -296,8 +309,12 @@ class Commits(_Base):
             self._known.remember(self._table, key, _KnownCommit(known, topic, place))
 
     def _only_place(self, message: OffsetCommitRequest) -> tuple[Topic, int] | None:
-        """The only partition of a commit of the usual form: when its key is the start of a request,
-        offset, leader epoch and `_end` are all that can follow."""
+        """The topic and partition of a commit that can be cached, or None for any other commit.
+
+        The commit must name one existing partition, and have no metadata or unknown tagged fields.
+        If a later request starts with the same bytes, only the offset, the leader epoch and `_end`
+        can follow.
+        """
         if not self._learns or message.unknown_tags or len(message.topics) != 1:
             return None
         (topic,) = message.topics
@@ -324,8 +341,11 @@ def _committed(topic: Topic, partition: int, error: ErrorCode) -> OffsetCommitRe
 
 
 def _charged(request: Request, answer: bytes, response: Callable[[], Any]) -> bytes:
-    """Charge a cached response to the quota. If the client is throttled, encode a new `response`
-    with the throttle time."""
+    """Charge a cached response to the client's quota, and return the bytes to send.
+
+    If the client is throttled, `response()` builds a new message, which is encoded with the
+    throttle time.
+    """
     throttle_ms = request.connection.quotas.answered(request, 0, exempt=False)
     if not throttle_ms:
         return answer
@@ -335,6 +355,6 @@ def _charged(request: Request, answer: bytes, response: Callable[[], Any]) -> by
 
 
 def _answer(response: Message, version: int) -> bytes:
-    """An encoded response without its correlation id."""
+    """Encode a response, with its header but without the correlation id."""
     head = b"\0" * API[response.API_KEY].response_header_version(version)
     return head + codec.encode(response, version)

@@ -1,4 +1,9 @@
-"""The group coordinator of this node: shards of groups, bound to its configuration and metadata."""
+"""This node's group coordinator, which connects the group shards to its config and metadata.
+
+A shard (`groups/shard.py`) is the pure state machine of one partition of __consumer_offsets. This
+module runs the work that takes too long for one call into a shard: matching regular expressions
+against topic names, and deleting the offsets of deleted topics and groups.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +50,7 @@ _MINUTE_MS: Final = 60_000
 
 
 class GroupCoordinator:
-    """The handlers' interface to groups and their offsets."""
+    """The interface through which request handlers reach groups and their offsets."""
 
     def __init__(self, parts: CoordinatorParts) -> None:
         node = self._node = parts.node
@@ -57,7 +62,7 @@ class GroupCoordinator:
         self._issued_ids = IssuedMemberIds()
         self._joining = JoiningMembers()
         self._deleting = False
-        """Whether the records of deleted topics and groups are being removed."""
+        """Whether a task is writing the tombstones for deleted topics and groups."""
         self._too_large = LimitLog(
             node.clock,
             "a group is not deleted: it has too many offsets for one batch; delete them topic by "
@@ -102,14 +107,17 @@ class GroupCoordinator:
         return self._settings.consumer.served
 
     def is_full(self, more: int) -> bool:
-        """Whether the subscriptions of consumer groups, and `more` bytes, exceed their memory."""
+        """Whether `more` bytes would take consumer groups' subscriptions over their memory limit."""
         used = sum(s.state.subscribed_bytes for s in self.runtime.shards)
         return used + more > SUBSCRIBED_BYTES
 
     def run(
         self, group_id: str, ticket: RequestHandle, decide: Callable[[GroupShard, Now], Effects]
     ) -> None:
-        """Let the shard of a group decide; its effects answer the ticket."""
+        """Run `decide` on the group's shard. The effects that it returns respond to `ticket`.
+
+        Afterwards, evict issued member ids and joining members that exceed the node's limits.
+        """
         self.runtime.run(group_id, self._and_resolve(group_id, decide), ticket)
         while self._issued_ids.too_many:
             self._forget(self._issued_ids.take_oldest())
@@ -127,7 +135,7 @@ class GroupCoordinator:
     def _and_resolve(
         self, group_id: str, decide: Callable[[GroupShard, Now], Effects]
     ) -> Callable[[GroupShard, Now], Effects]:
-        """Wrap a decision so that the regular expressions it queues are resolved."""
+        """Wrap a decision so that it also starts resolving the regular expressions that it queued."""
 
         def both(shard: GroupShard, now: Now) -> Effects:
             effects = decide(shard, now)
@@ -139,7 +147,11 @@ class GroupCoordinator:
         return both
 
     async def _resolve(self, number: int, resolution: Resolution) -> None:
-        """Look up which topics match, a few milliseconds at a time, and tell the group."""
+        """Match a group's regular expressions against all topics, and pass the result to its shard.
+
+        The matching yields to the event loop every few milliseconds. Topics that the requesting
+        client may not describe are left out.
+        """
         from barnabas.server.coordinators.groups.consumer.regex import resolve_in_steps
 
         node = self._node
@@ -162,7 +174,10 @@ class GroupCoordinator:
     async def ask(
         self, group_id: str, decide: Callable[[GroupShard, Now, FutureHandle], Effects]
     ) -> Any:
-        """Like `run`, for one of a request's groups; returns the response. Raises `KafkaError`."""
+        """Run `decide` on the group's shard, and return its response instead of sending it.
+
+        This serves requests that name several groups. Raises `KafkaError`.
+        """
         ticket = FutureHandle()
         self.runtime.run(group_id, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
@@ -170,13 +185,13 @@ class GroupCoordinator:
     async def ask_partition(
         self, number: int, decide: Callable[[GroupShard, Now, FutureHandle], Effects]
     ) -> Any:
-        """Like `ask`, for the shard of a partition. Raises `KafkaError`."""
+        """Like `ask`, but for the shard of partition `number`. Raises `KafkaError`."""
         ticket = FutureHandle()
         self.runtime.run_on(number, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
 
     def _configure(self) -> None:
-        """The node's configuration may have changed."""
+        """Read the group settings again, and pass them to all active shards."""
         self._settings = group_settings(self._node.config)
         for number in self.runtime.loaded():
             shard = self.runtime.shard(number)
@@ -207,12 +222,13 @@ class GroupCoordinator:
                 self._start_deletions()
 
     async def delete_group(self, group_id: str) -> ErrorCode:
-        """DeleteGroups, one group. Raises `KafkaError`."""
+        """Delete one group for a DeleteGroups request, and return its result. Raises `KafkaError`."""
 
         def decide(shard: GroupShard, now: Now, ticket: FutureHandle) -> Effects:
             del now
             number = self.runtime.partition_of(group_id)
-            # Kafka deletes in one batch, and refuses a group that does not fit into one.
+            # Kafka writes all of a group's tombstones in one batch, and refuses to delete a group
+            # whose tombstones do not fit.
             limit = self.runtime.batch_limit(number)
             if not self.runtime.codec and deletion_bytes(shard.state, group_id) > limit:
                 self._too_large.note()
@@ -226,7 +242,7 @@ class GroupCoordinator:
         return ErrorCode(answer.results[0].error_code)
 
     def _start_deletions(self) -> None:
-        """Write the pending tombstones of deleted topics and groups, in time slices."""
+        """Start writing the queued tombstones of deleted topics and groups in the background."""
         if not self._deleting:
             self._deleting = True
             self._node.spawn(self._node.slices.run(self._steps()))
@@ -255,7 +271,7 @@ class GroupCoordinator:
 
 
 def group_settings(config: BrokerConfig) -> GroupSettings:
-    """What the node's configuration says about groups."""
+    """Read the settings of groups from the node's configuration."""
     policy = config.get_str("group.consumer.migration.policy").lower()
     return GroupSettings(
         min_session_ms=config.get_int("group.min.session.timeout.ms"),

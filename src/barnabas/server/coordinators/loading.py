@@ -1,4 +1,7 @@
-"""Reading a shard back from the partition that holds its records, a few milliseconds at a time."""
+"""Loads a shard by replaying its partition, a few milliseconds at a time.
+
+A load runs in the scheduler's time slices, so that a large partition does not block the event loop.
+"""
 
 from __future__ import annotations
 
@@ -27,25 +30,26 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 READ_BYTES: Final = 1 << 18
-#: Records replayed between two clock checks: about 0.2 ms.
+#: How many records are replayed between checks whether the time slice is over. They take about 0.2
+#: ms.
 RECORDS_AT_ONCE: Final = 50
 #: The maximum decompressed size of one batch.
 INFLATED_BYTES: Final = 32 << 20
-#: A compressed batch above this size is inflated off the loop.
+#: A compressed batch above this size is decompressed in a thread, not on the event loop.
 INFLATE_HERE_BYTES: Final = 4 << 10
 
 
 class LoadPorts(NamedTuple):
-    """What a load needs of the node."""
+    """The node's services that a load uses."""
 
     executor: Executor
     clock: Clock
     keep: Callable[[], None]
-    """`ports.Machine.keep`: marks the loaded objects as long-lived."""
+    """The function `ports.Machine.keep`, which marks the objects loaded so far as long-lived."""
 
 
 class DamagedAt(LogDamaged):
-    """The partition cannot be read from `offset` on, so its shard would lack records."""
+    """Raised when the partition cannot be read from `offset` on, so its shard would lack records."""
 
     def __init__(self, offset: int, reason: str) -> None:
         super().__init__(f"at offset {offset}: {reason}")
@@ -55,16 +59,17 @@ class DamagedAt(LogDamaged):
 async def load_shard(
     hosted: HostedPartition, shard: Shard, types: RecordTypes, ports: LoadPorts, job: SlicedJob
 ) -> int:
-    """Replay everything in the partition; the number of records.
+    """Replay the entire partition into `shard`, and return the number of records.
 
-    Intact records that cannot be decoded are skipped with a warning, as in Kafka. Raises
-    `DamagedAt` for damage, `KafkaError` when the partition is no longer served, and `OSError`.
+    Records that are intact but cannot be decoded are skipped with a warning, as in Kafka. Raises
+    `DamagedAt` if the log is damaged, `KafkaError` if this node stops serving the partition, and
+    `OSError`.
     """
     return await _Load(hosted, shard, types, ports, job).run()
 
 
 class _Load:
-    """One load. It runs in the time slices of its job."""
+    """The state of one `load_shard` call, which runs in the time slices of `job`."""
 
     def __init__(
         self,
@@ -83,7 +88,7 @@ class _Load:
         self._job = job
 
     async def run(self) -> int:
-        """See `load_shard`."""
+        """Replay all batches, and return the number of records."""
         source = self._hosted.log
         offset, done = source.log_start_offset, 0
         if offset < source.end_offset:
@@ -92,7 +97,8 @@ class _Load:
             if self._hosted.error():
                 raise KafkaError(self._hosted.error())
             if source.written_offset < source.end_offset:
-                # Another coordinator has just appended its marker.
+                # A transaction marker was just appended and cannot be read until it is written.
+                # Wait for that.
                 await self._ports.clock.sleep(1)
                 await self._job.next_slice()
                 continue
@@ -111,7 +117,7 @@ class _Load:
             except (CorruptRecord, LogDamaged) as error:
                 raise DamagedAt(offset, str(error)) from error
             if offset == begun:
-                break  # nothing above: the end lies behind a gap that compaction left
+                break  # compaction removed all records between here and the end offset
         return done
 
     async def _read(self, offset: int) -> Buffer:
@@ -123,7 +129,7 @@ class _Load:
         return found.data
 
     async def _batch(self, data: Buffer, position: int, header: BatchHeader) -> int:
-        """Replay a batch, all of it or, when it is damaged, nothing; the number of records."""
+        """Replay a batch, and return its number of records. A damaged batch is skipped entirely."""
         pieces = []
         try:
             for columns in iter_columns(
@@ -146,7 +152,7 @@ class _Load:
         await self._job.next_slice()
 
     async def _payload(self, data: Buffer, position: int, header: BatchHeader) -> bytes:
-        """The records of a batch, inflated. Raises `CorruptRecord`."""
+        """The decompressed records of a batch. Raises `CorruptRecord`."""
         work = partial(read_payload, data, position, header, limit=INFLATED_BYTES)
         if header.codec == 0 or header.size <= INFLATE_HERE_BYTES:
             return work()
@@ -193,7 +199,7 @@ class _Load:
 
 
 def client_error(error: ErrorCode) -> ErrorCode:
-    """The error for a client when the coordinator's partition refuses a write."""
+    """Translate an error of the coordinator's partition into the error that the client gets."""
     return _CLIENT_ERRORS.get(error, error)
 
 

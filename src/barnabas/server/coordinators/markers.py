@@ -1,4 +1,4 @@
-"""Transaction markers: the control records that end transactions on their partitions."""
+"""Writes transaction markers: the control records that end a transaction on each of its partitions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 
 
-#: Markers written between two clock checks: a few milliseconds, as for a Produce to as many partitions.
+#: How many markers are appended between checks whether the time slice is over. They take a few
+#: milliseconds, like a Produce to as many partitions.
 AT_ONCE: Final = 128
 
 
@@ -37,7 +38,7 @@ class Marker(NamedTuple):
 
 
 class _Committed:
-    """Waits for a marker to be safe."""
+    """Waits for the high watermark to pass a marker. `future` gets the resulting error code."""
 
     __slots__ = ("deadline_ms", "future")
 
@@ -46,7 +47,7 @@ class _Committed:
         self.future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
     def reached(self, hosted: HostedPartition, error: ErrorCode) -> None:
-        """The marker is committed, or has failed with `error`."""
+        """Complete `future`. Called when the marker is committed, or has failed with `error`."""
         del hosted
         if not self.future.done():
             self.future.set_result(error)
@@ -61,22 +62,27 @@ class Sender(Enum):
 
 
 class AppendedMarkers(NamedTuple):
-    """Markers on their way to be committed."""
+    """Markers that were appended, some of which are not committed yet.
+
+    `results` has each partition's result of the append. `waiting` has the partitions whose marker
+    still has to be committed.
+    """
 
     results: dict[TopicPartition, ErrorCode]
     waiting: list[tuple[TopicPartition, _Committed]]
 
     async def committed(self) -> dict[TopicPartition, ErrorCode]:
-        """The final result of each partition."""
+        """Wait for the markers to be committed, and return each partition's final result."""
         for place, waiter in self.waiting:
             self.results[place] = await waiter.future
         return self.results
 
 
 class MarkerWriter:
-    """Writes markers to this broker's partitions, and through `send` to those of another leader.
+    """Writes markers to this broker's partitions, and uses `send` for those with another leader.
 
-    `on_offsets_marker` is called with the index of a partition of __consumer_offsets that got one.
+    `on_offsets_marker(partition, marker)` is called when a marker is appended to a partition of
+    __consumer_offsets.
     """
 
     def __init__(
@@ -98,12 +104,15 @@ class MarkerWriter:
     async def deliver(
         self, marker: Marker, places: Collection[TopicPartition]
     ) -> dict[TopicPartition, ErrorCode]:
-        """Try once to commit a marker in each partition, local or remote. Returns the errors of
-        `write`, and NETWORK_EXCEPTION."""
+        """Try once to commit a marker in each partition, whether its leader is this broker or not.
+
+        Returns each partition's result. The possible errors are those of `write`, and
+        NETWORK_EXCEPTION.
+        """
         by_leader: dict[int, list[TopicPartition]] = {}
         async for place in self._node.slices.each(places):
             partition = self._node.image.topics.partition(*place)
-            # A partition without a leader gets its error from this node.
+            # A partition without a leader is handled locally, where `write` returns its error.
             leader = (
                 self._node.node_id
                 if partition is None or partition.leader < 0
@@ -127,18 +136,19 @@ class MarkerWriter:
         places: Collection[TopicPartition],
         sender: Sender = Sender.OWN_COORDINATOR,
     ) -> dict[TopicPartition, ErrorCode]:
-        """Append a marker to each partition, a few in each turn of the loop, and wait until all are
-        committed.
+        """Append a marker to each of these local partitions, and wait until all are committed.
 
-        Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
-        NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
+        The appends are spread over iterations of the event loop. Returns each partition's result.
+        The possible errors are UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER,
+        KAFKA_STORAGE_ERROR, NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH and
+        TRANSACTION_COORDINATOR_FENCED.
         """
         return await (await self.append(marker, places, sender)).committed()
 
     async def append(
         self, marker: Marker, places: Collection[TopicPartition], sender: Sender
     ) -> AppendedMarkers:
-        """The first half of `write`."""
+        """Append the markers as `write` does, but return without waiting for them to be committed."""
         results: dict[TopicPartition, ErrorCode] = {}
         waiting: list[tuple[TopicPartition, _Committed]] = []
         end = EndMarker(marker.commit, marker.coordinator_epoch)
@@ -163,12 +173,12 @@ class MarkerWriter:
     def _append_one(
         self, hosted: HostedPartition, marker: Marker, batch: bytearray, sender: Sender
     ) -> ErrorCode:
-        """Check and append, without waiting."""
+        """Check the marker against one partition's producer state, and append it."""
         error = hosted.error()
         if error:
             return error
         if -1 in (marker.producer_id, marker.producer_epoch, marker.transaction_version):
-            return ErrorCode.UNKNOWN_SERVER_ERROR  # invalid; Kafka answers the same
+            return ErrorCode.UNKNOWN_SERVER_ERROR  # an invalid marker; Kafka returns the same error
         code = hosted.log.producers.check_marker(
             marker.producer_id,
             marker.producer_epoch,

@@ -1,4 +1,4 @@
-"""What coordinators of groups see of the metadata: topics, and the configs of groups."""
+"""The group coordinator's view of the cluster metadata: topics, and the configs of groups."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: Config of a group -> the node's limits, where it has any.
+#: Group config -> the node configs that hold its minimum and maximum. None means that no node
+#: config sets that limit.
 _CONFIGS: Final[Mapping[str, tuple[str | None, str | None]]] = {
     SESSION_MS: ("group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
     HEARTBEAT_MS: (
@@ -59,7 +60,7 @@ _CONFIGS: Final[Mapping[str, tuple[str | None, str | None]]] = {
 
 
 class ImageTopics:
-    """The topics of the committed metadata, as consumer groups ask for them (`Topics`)."""
+    """Implements the groups' `Topics` interface over the node's committed metadata."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -70,19 +71,19 @@ class ImageTopics:
         return self._node.image.provenance.offset
 
     def by_name(self, name: str) -> TopicMetadataView | None:
-        """The topic of this name."""
+        """The topic with this name, or None."""
         return _facts(self._node.image.topics.by_name.get(name))
 
     def by_id(self, topic_id: bytes) -> TopicMetadataView | None:
-        """The topic of this id."""
+        """The topic with this id, or None."""
         return _facts(self._node.image.topics.by_id.get(topic_id))
 
     def names(self) -> Set[str]:
-        """All names."""
+        """The names of all topics."""
         return self._node.image.topics.by_name.keys()
 
     def racks(self, topic_id: bytes, partition: int) -> Sequence[str]:
-        """The racks of the replicas whose brokers have one."""
+        """The rack of each of a partition's replicas. Brokers without a rack are left out."""
         image = self._node.image
         topic = image.topics.by_id.get(topic_id)
         found = None if topic is None else topic.partitions.get(partition)
@@ -95,10 +96,10 @@ def _facts(topic: Topic | None) -> TopicMetadataView | None:
 
 
 class GroupConfigs:
-    """Per-group config overrides, clamped to the node's limits.
+    """Reads and caches the configs that are set for each group, clamped to the node's limits.
 
-    A stored value outside the limits, which may have changed since, is clamped with a warning, as
-    in Kafka.
+    The limits may have changed since a value was stored. A value outside them is clamped with a
+    warning, as in Kafka.
     """
 
     def __init__(self, node: NodeContext) -> None:
@@ -106,7 +107,7 @@ class GroupConfigs:
         self._known: dict[str, tuple[Mapping[str, str], Mapping[str, int]]] = {}
 
     def __call__(self, group_id: str) -> Mapping[str, int]:
-        """Name -> value, of those that are set."""
+        """Return the numeric configs that are set for the group, by name."""
         stored = self._node.image.configs.of(GROUP, group_id)
         if not stored:
             self._known.pop(group_id, None)
@@ -117,7 +118,7 @@ class GroupConfigs:
         return known[1]
 
     def forget(self, changed: Iterable[tuple[int, str]]) -> None:
-        """Drop the cached configs of these resources."""
+        """Drop the cached configs of the groups among these resources, given as (type, name)."""
         for kind, name in changed:
             if kind == GROUP:
                 self._known.pop(name, None)
@@ -131,7 +132,7 @@ class GroupConfigs:
             try:
                 value = int(text)
             except ValueError:
-                continue  # written by another release; treated as unset
+                continue  # another release wrote a value that is not a number; ignore it
             low = self._node.config.get_int(lowest) if lowest else 0
             high = self._node.config.get_int(highest) if highest else value
             found[name] = min(max(value, low), high)

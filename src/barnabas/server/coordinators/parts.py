@@ -1,4 +1,4 @@
-"""What a coordinator is built from."""
+"""The dependencies that the node passes to each coordinator."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class ShardLogs(NamedTuple):
 
     partitions: Partitions
     has_files: Callable[[str, int], bool]
-    """Whether a partition has been used on this node."""
+    """Whether a partition (topic, index) has a log directory on this node."""
     on_damage: Callable[[Log, int], None]
     """Called with the offset of a damaged batch."""
     on_failure: Callable[[HostedPartition, Exception], None]
@@ -28,7 +28,7 @@ class ShardLogs(NamedTuple):
 
 
 class CoordinatorParts(NamedTuple):
-    """The one argument of every coordinator's constructor."""
+    """The node's services that coordinators use. It is the only argument of their constructors."""
 
     node: NodeContext
     logs: ShardLogs

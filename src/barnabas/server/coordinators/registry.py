@@ -1,7 +1,8 @@
-"""The table of coordinators, and `Coordinators`, which creates each at its first use.
+"""The table of coordinators, and `Coordinators`, which creates each one on first use.
 
-A new kind of coordinator is one row of `KINDS`: it is then loaded, swept, stopped and measured like the
-others. Its module is imported with its first key, so a node without groups starts faster.
+To add a kind of coordinator, add an entry to `KINDS`. It then gets the same loading, request
+timeouts, shutdown and metrics as the others. A coordinator's module is imported on first use, so a
+node without groups starts faster.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ if TYPE_CHECKING:
 
 
 class Coordinator(Protocol):
-    """What the registry needs of a coordinator. Its constructor takes `CoordinatorParts`."""
+    """The interface that the registry needs. A coordinator is built from `CoordinatorParts`."""
 
     runtime: CoordinatorRuntime[Any]
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Follow a change of the metadata."""
+        """Apply a change of the cluster metadata."""
 
     def stop(self) -> None:
         """Called when the node stops."""
@@ -47,12 +48,12 @@ class Kind(NamedTuple):
     """A kind of coordinator."""
 
     name: str
-    """Its label in metrics."""
+    """The kind's label in metrics."""
     factory: str
-    """Its class, as `module:Class` in this package."""
+    """The coordinator's class, as `module:Class` within this package."""
 
 
-#: By the internal topic that holds the coordinator's records.
+#: The kinds of coordinator, by the internal topic that holds their records.
 KINDS: Final = {
     CONSUMER_OFFSETS: Kind("group", "group_coordinator:GroupCoordinator"),
     TRANSACTION_STATE: Kind("transaction", "transaction_coordinator:TransactionCoordinator"),
@@ -85,7 +86,7 @@ class Coordinators:
         self._stopped = False
 
     def of(self, topic: str) -> Coordinator:
-        """The coordinator whose records are in `topic`; created if it is not in use yet."""
+        """The coordinator whose records are in `topic`. It is created on the first call."""
         if topic not in self._created:
             create = resolve_name(f"{__package__}.{KINDS[topic].factory}")
             self._created[topic] = create(self._parts)
@@ -105,37 +106,40 @@ class Coordinators:
 
     @cached_property
     def remote(self) -> RemoteTransactions:
-        """The way to the transaction coordinators and partitions of other brokers."""
+        """The client for the transaction coordinators and partitions on other brokers."""
         from barnabas.server.coordinators.remote import RemoteTransactions
 
         return RemoteTransactions(self._node, self._peers)
 
     @property
     def used_groups(self) -> GroupCoordinator | None:
-        """The group coordinator, if it is in use."""
+        """The group coordinator if it has been created, and otherwise None."""
         return self.groups if CONSUMER_OFFSETS in self._created else None
 
     def _in_use(self) -> list[tuple[Kind, Coordinator]]:
         return [(kind, self._created[t]) for t, kind in KINDS.items() if t in self._created]
 
     def runtimes(self) -> list[tuple[str, CoordinatorRuntime[Any]]]:
-        """Those in use, with the names of their kinds."""
+        """The (kind name, runtime) of each coordinator that has been created."""
         return [(kind.name, each.runtime) for kind, each in self._in_use()]
 
     def start(self) -> None:
-        """Load what earlier runs of the node have stored: sessions and transactions go on."""
+        """Load the shards that earlier runs stored, to resume sessions and transactions."""
         for topic in KINDS:
             if topic in self._node.image.topics.by_name:
                 self.of(topic).runtime.load_all()
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Pass on a change of the metadata."""
+        """Pass a change of the cluster metadata to each coordinator that has been created."""
         for _, each in self._in_use():
             each.publish(old, new, delta)
 
     def leads(self, topic: str, index: int) -> None:
-        """This broker leads a partition. Load it if it holds a coordinator's records: transactions
-        must end and sessions expire even if no client asks."""
+        """Load a partition's shard, if it has one. Called when this broker becomes its leader.
+
+        The load does not wait for a request, because transactions must end and sessions must expire
+        even if no client sends one.
+        """
         if topic in KINDS and not self._stopped:
             self.of(topic).runtime.load(index)
 
@@ -146,12 +150,12 @@ class Coordinators:
             )
 
     def expire(self, now_ms: int) -> None:
-        """Fail the requests that have waited too long."""
+        """Fail the requests that have waited too long for their records to be committed."""
         for _, each in self._in_use():
             each.runtime.expire(now_ms)
 
     def stop(self) -> None:
-        """Stop those in use. One that is created later is stopped at once."""
+        """Stop all coordinators. Any coordinator that is created later is stopped immediately."""
         self._stopped = True
         for _, each in self._in_use():
             each.stop()

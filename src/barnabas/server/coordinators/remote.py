@@ -1,7 +1,10 @@
-"""Transaction requests to other brokers: markers to leaders, verification to coordinators.
+"""Sends transaction requests to other brokers.
 
-A broker answers the requests of a connection one by one. So there is one request in flight for each
-broker and kind, and everything that comes up meanwhile shares the next one.
+Markers go to partition leaders (WriteTxnMarkers). Partitions to add to a transaction, or to verify,
+go to its coordinator (AddPartitionsToTxn).
+
+A broker handles the requests of a connection one at a time. So only one request of each type is in
+flight to each broker, and everything that is queued meanwhile is batched into the next request.
 """
 
 from __future__ import annotations
@@ -34,21 +37,24 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Errors = dict[tuple[str, int], ErrorCode]
 
-#: A request takes no more transactions once it has this many partitions.
+#: No more transactions are added to a request once it has this many partitions.
 PARTITIONS_PER_REQUEST: Final = 2_000
 _CODES: Final = {int(code): code for code in ErrorCode}
 
 
 class _Entry(NamedTuple, Generic[T]):
     key: Hashable
-    """What the response names it by. A request has each key once."""
+    """Identifies this entry in the response. A request has at most one entry for each key."""
     item: T
     places: Sequence[tuple[str, int]]
     result: asyncio.Future[Errors]
 
 
 class _Batcher(Generic[T]):
-    """`send` makes one request of items, and returns the errors of each by its key."""
+    """Batches the items for each broker into requests, with one request in flight per broker.
+
+    `send` makes one request from a list of items, and returns each item's errors by its key.
+    """
 
     def __init__(
         self,
@@ -66,7 +72,10 @@ class _Batcher(Generic[T]):
     async def ask(
         self, broker_id: int, key: Hashable, item: T, places: Sequence[TopicPartition]
     ) -> Errors:
-        """An error for each of `places`; NETWORK_EXCEPTION where the broker gave no answer."""
+        """Send `item` in the next request to a broker, and return the result for each of `places`.
+
+        The result is NETWORK_EXCEPTION for a partition that the broker did not respond for.
+        """
         entry = _Entry(key, item, places, asyncio.get_running_loop().create_future())
         if broker_id not in self._queues:
             self._queues[broker_id] = []
@@ -83,7 +92,9 @@ class _Batcher(Generic[T]):
                     answers = await self._send(peer, [entry.item for entry in batch])
                 except (ClientError, KafkaError):
                     answers = {}
-                    batch += self._queues[broker_id]  # their leader may be another by now
+                    # Fail the queued entries too, because their partitions may have another leader
+                    # by now.
+                    batch += self._queues[broker_id]
                     self._queues[broker_id] = []
                 for entry in batch:
                     _answer(entry, answers.get(entry.key, {}))
@@ -111,7 +122,7 @@ def _answer(entry: _Entry[T], errors: Errors) -> None:
 
 
 class RemoteTransactions:
-    """The requests of this broker's transactions to other brokers."""
+    """Sends this broker's WriteTxnMarkers and AddPartitionsToTxn requests to other brokers."""
 
     def __init__(self, node: NodeContext, peers: BrokerPeers) -> None:
         self._markers = _Batcher(node, peers, "txn-marker-sender", _send_markers)
@@ -120,7 +131,7 @@ class RemoteTransactions:
     async def write_markers(
         self, leader: int, marker: Marker, places: Sequence[TopicPartition]
     ) -> Errors:
-        """Have `leader` write and commit a marker in each of `places`."""
+        """Ask the broker `leader` to write and commit a marker in each of the partitions `places`."""
         topics: dict[str, list[int]] = {}
         for topic, index in places:
             topics.setdefault(topic, []).append(index)
@@ -137,7 +148,7 @@ class RemoteTransactions:
     async def add_partitions(
         self, coordinator: int, transaction: AddPartitionsToTxnTransaction
     ) -> Errors:
-        """Have `coordinator` add partitions to a transaction, or verify that they are in it."""
+        """Ask the broker `coordinator` to add partitions to a transaction, or to verify them."""
         places = [(topic.name, index) for topic in transaction.topics for index in topic.partitions]
         key = transaction.transactional_id
         return await self._additions.ask(coordinator, key, transaction, places)

@@ -1,4 +1,7 @@
-"""Handles through which a coordinator answers a request, at once or when its records commit."""
+"""The two implementations of `core.effects.Ticket`, through which a shard responds to a request.
+
+A shard may respond immediately, or when its records are committed.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,10 @@ if TYPE_CHECKING:
 
 
 class RequestHandle:
-    """`coordinator.Ticket` over a request that one shard answers.
+    """A `Ticket` that sends the response to the client, for a request that one shard handles.
 
-    `refuse(error)` builds the error response. The optional `finish` adds the handler's own results
-    to a response.
+    `refuse(error)` builds the error response. The optional `finish` adds the handler's results to
+    the shard's response.
     """
 
     __slots__ = ("_finish", "_refuse", "_request")
@@ -35,7 +38,7 @@ class RequestHandle:
         self._finish = finish
 
     def answer(self, response: Message) -> None:
-        """Send it."""
+        """Encode and send the response, or close the connection if it is large and memory is short."""
         request = self._request
         if self._finish is not None:
             response = self._finish(response)
@@ -45,18 +48,19 @@ class RequestHandle:
         if len(out) <= PIECE_BYTES:
             request.respond(out)
         elif request.connection.responses.memory_exhausted:
-            # A member can ask for its megabyte again and again, on many connections.
+            # Without this limit, a member could request a megabyte of response again and again, on
+            # many connections.
             request.close("no memory for a large response: clients are not reading theirs")
         else:
-            request.respond([out])  # a list counts as unsent
+            request.respond([out])  # a list payload is counted as unsent response memory
 
     def fail(self, error: ErrorCode) -> None:
-        """Send a response that says `error`."""
+        """Send an error response."""
         self.answer(self._refuse(error))
 
 
 class FutureHandle:
-    """`coordinator.Ticket` for one part of a request: `await` its `response`."""
+    """A `Ticket` for one part of a request. The handler awaits the result with `response()`."""
 
     __slots__ = ("_outcome",)
 
@@ -77,12 +81,12 @@ class FutureHandle:
 
     @property
     def error(self) -> ErrorCode:
-        """Why the coordinator has failed; NONE if it has not, or not yet."""
+        """The error with which the ticket has failed; NONE if it succeeded or is still waiting."""
         outcome = self._outcome.result() if self._outcome.done() else None
         return outcome if isinstance(outcome, ErrorCode) else ErrorCode.NONE
 
     async def response(self) -> Any:
-        """What the coordinator answers. Raises `KafkaError` when it fails."""
+        """Wait for the shard's response and return it. Raises `KafkaError` if the ticket fails."""
         outcome = await self._outcome
         if isinstance(outcome, ErrorCode):
             raise KafkaError(outcome)

@@ -1,4 +1,49 @@
-"""`CoordinatorRuntime`: the shards of one internal topic on this node, bound to log, clock and clients."""
+"""`CoordinatorRuntime`: runs the shards of one internal topic on this node.
+
+A *shard* is the state machine of one partition of the topic. It does no I/O. A *decision* is one
+call into a shard, and returns `Effects` (`core/effects.py`). The runtime carries them out:
+
+1. Decide: call the shard with the request and the current time.
+2. Append the decision's records to the partition's log.
+3. Replay the records into the shard immediately, so that the next decision sees them.
+4. Wait for the high watermark to pass the current end of the log (`Slot.pending`).
+5. Send the responses, and pass the decision's *orders* (work outside the shard) to the coordinator.
+
+Steps 1 to 3 never yield to the event loop, so decisions cannot interleave and need no locks. A
+shard can be ahead of the committed log. Step 4 applies even to a decision without records, so
+that no response shows state that may still be lost.
+
+Each partition is in one of three states:
+
+- Unloaded: the partition has no `Slot`. There is no failed state: a failed load ends here.
+- Loading: `Slot.loaded` is false, and `loading.py` replays the log into a new shard. Requests queue
+  in `Slot.waiting`.
+- Active: `Slot.loaded` is true, and the shard makes decisions.
+
+| From     | Event                                   | To       | Waiting requests             |
+|----------|-----------------------------------------|----------|------------------------------|
+| unloaded | The node leads it, or a request arrives | loading  | Are queued                   |
+| loading  | `LOAD_WAIT_MS` has passed               | loading  | COORDINATOR_LOAD_IN_PROGRESS |
+| loading  | The log is replayed                     | active   | Are run                      |
+| loading  | The log is damaged or cannot be read    | unloaded | NOT_COORDINATOR              |
+| any      | The leader or its epoch changes         | unloaded | NOT_COORDINATOR              |
+| any      | The node stops                          | unloaded | NOT_COORDINATOR              |
+
+A log that could not be read is loaded again after `RELOAD_MS`.
+
+A shard serves only in the leader epoch in which it was loaded, which is its *coordinator epoch*.
+After a change of leader, its uncommitted records may have been truncated. So the shard is never
+rolled back or reused. It is discarded with its timers and orders, and the leader builds a new one
+from the log.
+
+A write can fail in two ways:
+
+- The append is refused, for example because too few replicas are in sync. The records are not
+  replayed, and the decision's timers and orders are dropped. Its requests fail, unless
+  `Effects.refused` supplies other effects.
+- The records are appended, but not committed within the write timeout. The requests fail with
+  COORDINATOR_NOT_AVAILABLE. The records stay in the log and in the shard, and may still commit.
+"""
 
 from __future__ import annotations
 
@@ -33,10 +78,10 @@ log = logging.getLogger("barnabas.server")
 
 S = TypeVar("S", bound=Shard)
 
-#: How long a request waits for its shard to load before it gets COORDINATOR_LOAD_IN_PROGRESS. The
-#: wait saves a new group on a fresh node a retry.
+#: This long after a load starts, the requests that are waiting for it fail with
+#: COORDINATOR_LOAD_IN_PROGRESS. Letting them wait saves a new group on a fresh node a retry.
 LOAD_WAIT_MS: Final = 1_000
-#: Requests that wait for one shard.
+#: The most requests that may wait for one shard to load.
 LOAD_WAITERS_MAX: Final = 10_000
 LOADS_KEPT: Final = 1_000
 #: The pause before a shard whose files could not be read is loaded again.
@@ -44,20 +89,20 @@ RELOAD_MS: Final = 2_000
 
 
 class Settings(NamedTuple):
-    """What the configuration says to a coordinator's runtime."""
+    """The configuration of a coordinator's runtime."""
 
     partitions: Callable[[], int]
-    """Partitions the topic will have; counts only until the topic is there."""
+    """Returns the partition count that the topic will be created with. Unused once it exists."""
     codec: int
     write_timeout_ms: int
 
 
-#: The placeholder for a ticket that holds its own encoded response.
+#: Stands in for the response of a fast-path ticket, which holds its encoded response itself.
 _KNOWN: Final = Message()
 
 
 class _Pending(NamedTuple):
-    """Replies and orders that wait for the high watermark."""
+    """Replies and orders that wait for the high watermark to reach `end_offset`."""
 
     end_offset: int
     deadline_ms: int
@@ -73,7 +118,10 @@ class _Request(NamedTuple, Generic[S]):
 
 
 class Slot(Generic[S]):
-    """The shard of one partition, loading or active. Internal to this package."""
+    """The runtime's state for one partition whose shard is loading or active.
+
+    It is internal to this package.
+    """
 
     __slots__ = ("epoch", "hosted", "loaded", "number", "pending", "shard", "waiting")
 
@@ -82,17 +130,18 @@ class Slot(Generic[S]):
         self.shard = shard
         self.loaded = False
         self.hosted: HostedPartition | None = None
-        #: Leader epoch in which it was loaded: the coordinator epoch.
+        #: The leader epoch in which the shard was loaded, which is its coordinator epoch.
         self.epoch = -1
         self.waiting: list[_Request[S]] = []
         self.pending: deque[_Pending] = deque()
 
 
 class CoordinatorRuntime(Generic[S]):
-    """Runs decisions on the shards of `topic`.
+    """Loads the shards of `topic` that this node leads, and runs decisions on them.
 
-    `make_shard(partition)` makes an empty one; `carry_out(partition, order)` gets the orders of its
-    decisions once they are committed. Methods run on the event loop.
+    `make_shard(partition)` creates an empty shard. `carry_out(partition, order)` is called for each
+    order of a decision, once the decision's records are committed. All methods run on the event
+    loop.
     """
 
     def __init__(
@@ -116,16 +165,16 @@ class CoordinatorRuntime(Generic[S]):
         self._slots: dict[int, Slot[S]] = {}
         self.timers = Timers(node.clock, self._timer)
         self._stopping = False
-        #: Records in each shard that was loaded since the last line of the log.
+        #: The record count of each shard whose load `_report_loads` has not logged yet.
         self._unreported: list[int] = []
         self.loads: deque[tuple[int, int]] = deque(maxlen=LOADS_KEPT)
-        """The last shards that were loaded: when (monotonic ms), and how long it took."""
+        """The most recent loads, as (monotonic ms when it finished, duration in ms)."""
 
     # -- partitioning ----------------------------------------------------------------------------
 
     @property
     def partitions(self) -> int:
-        """Partitions of the topic, or what it will have."""
+        """The topic's partition count, or the count that it will have if it does not exist yet."""
         topic = self._node.image.topics.by_name.get(self.topic)
         return self._settings.partitions() if topic is None else len(topic.partitions)
 
@@ -134,18 +183,24 @@ class CoordinatorRuntime(Generic[S]):
         return partition_for(name, self.partitions)
 
     def now(self) -> Now:
-        """The time of a decision."""
+        """The current time, to pass to a decision."""
         node = self._node
         return Now(node.checked_clock.wall_ms(), node.clock.monotonic_ms())
 
     # -- decisions -------------------------------------------------------------------------------
 
     def run(self, name: str, decide: Callable[[S, Now], Effects], ticket: Ticket) -> None:
-        """Let the shard of `name` decide; its effects answer `ticket`, or keep it for later."""
+        """Run `decide` on the shard that coordinates `name`.
+
+        The decision either responds to `ticket` through its effects, or keeps the ticket for later.
+        """
         self.run_on(self.partition_of(name), decide, ticket)
 
     def run_on(self, number: int, decide: Callable[[S, Now], Effects], ticket: Ticket) -> None:
-        """Let the shard of a partition decide."""
+        """Like `run`, for the shard of partition `number`.
+
+        The shard is loaded first if necessary. If this node cannot serve it, the ticket fails.
+        """
         slot = self._slots.get(number)
         if slot is None or (slot.loaded and not self._serves(slot)):
             error = self._check(number)
@@ -165,7 +220,7 @@ class CoordinatorRuntime(Generic[S]):
         return [number for number, slot in self._slots.items() if slot.loaded]
 
     def used(self) -> list[int]:
-        """Partitions that this node coordinates and that may hold anything."""
+        """The partitions that this node coordinates and that may have records."""
         topic = self._node.image.topics.by_name.get(self.topic)
         return [
             number
@@ -176,7 +231,7 @@ class CoordinatorRuntime(Generic[S]):
 
     @property
     def loading(self) -> bool:
-        """Whether some shard is still being read."""
+        """Whether any shard is still loading."""
         return any(not slot.loaded for slot in self._slots.values())
 
     @property
@@ -185,20 +240,20 @@ class CoordinatorRuntime(Generic[S]):
         return [slot.shard for slot in self._slots.values() if slot.loaded]
 
     def waiting(self) -> int:
-        """Requests that wait for their shard to be loaded."""
+        """The number of requests that wait for their shard to be loaded."""
         return sum(len(slot.waiting) for slot in self._slots.values())
 
     def partitions_loading(self) -> int:
-        """Shards that are still being read."""
+        """The number of shards that are still loading."""
         return sum(not slot.loaded for slot in self._slots.values())
 
     def serving(self, number: int) -> Slot[S] | None:
-        """The slot of a partition, if its shard is active here."""
+        """The slot of a partition if its shard is active on this node, and otherwise None."""
         slot = self._slots.get(number)
         return slot if slot is not None and slot.loaded and self._serves(slot) else None
 
     def shard(self, number: int) -> S | None:
-        """The shard of a partition, if it is active here."""
+        """The shard of a partition if it is active on this node, and otherwise None."""
         slot = self.serving(number)
         return None if slot is None else slot.shard
 
@@ -225,7 +280,7 @@ class CoordinatorRuntime(Generic[S]):
             self._do(slot, lambda now: decide(slot.shard, now), None)
 
     def marker(self, number: int, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
-        """A transaction marker was appended to a partition of the topic."""
+        """Replay a transaction marker that was appended to partition `number` into its shard."""
         slot = self._slots.get(number)
         if slot is not None and slot.loaded:
             slot.shard.replay_marker(producer_id, producer_epoch, commit=commit)
@@ -241,7 +296,7 @@ class CoordinatorRuntime(Generic[S]):
         self._carry_out(slot, effects)
 
     def _carry_out(self, slot: Slot[S], effects: Effects) -> None:
-        """Append and replay, set timers, and let the replies wait; see `Effects`."""
+        """Append and replay the records, set the timers, and queue the replies (see `Effects`)."""
         if effects.records:
             error = self._append(slot, effects)
             if error:
@@ -307,8 +362,11 @@ class CoordinatorRuntime(Generic[S]):
         return ErrorCode.NONE
 
     def reply_later(self, slot: Slot[S], ticket: Ticket, now_ms: int) -> None:
-        """Answer a ticket that holds its own response once everything appended so far is committed.
-        The caller has just appended."""
+        """Queue a fast-path ticket until everything that is appended so far is committed.
+
+        The ticket holds its encoded response itself. The caller must have just appended a record,
+        because this does not check whether the log is already committed.
+        """
         hosted = slot.hosted
         assert hosted is not None
         deadline = now_ms + self._settings.write_timeout_ms
@@ -317,7 +375,10 @@ class CoordinatorRuntime(Generic[S]):
     def _settle(
         self, slot: Slot[S], replies: list[tuple[Ticket, Message]], orders: list[object]
     ) -> None:
-        """Let replies and orders wait for what is appended by now."""
+        """Queue replies and orders until the log is committed up to its current end.
+
+        They are released immediately if it already is, and nothing is queued before them.
+        """
         hosted = slot.hosted
         assert hosted is not None
         deadline = self._node.clock.monotonic_ms() + self._settings.write_timeout_ms
@@ -328,7 +389,11 @@ class CoordinatorRuntime(Generic[S]):
             slot.pending.append(pending)
 
     def _committed(self, slot: Slot[S], *safe: _Pending) -> None:
-        """Send the replies, spread over loop iterations if there are several; then run orders."""
+        """Send the replies whose records are committed, and then pass on their orders.
+
+        Several replies are deferred to the scheduler, which spreads them over event loop
+        iterations.
+        """
         replies: list[tuple[Ticket, Message]] = []
         for each in safe:
             replies += each.replies
@@ -345,7 +410,11 @@ class CoordinatorRuntime(Generic[S]):
     # -- partitions ------------------------------------------------------------------------------
 
     def notify(self, key: PartitionKey) -> None:
-        """The partition changed (`Watcher`): its high watermark moved, or it is lost."""
+        """Release the replies that are now committed, or unload a shard whose partition is lost.
+
+        The partition calls this (`Watcher`) when its high watermark moves or this node stops
+        serving it.
+        """
         slot = self._slots.get(key[1])
         if slot is None or not slot.loaded:
             return
@@ -360,8 +429,10 @@ class CoordinatorRuntime(Generic[S]):
         self._committed(slot, *safe)
 
     def expire(self, now_ms: int) -> None:
-        """Time out replies whose records have not committed. The records stay in the log, so their
-        orders keep waiting."""
+        """Fail the replies whose records were not committed within the write timeout.
+
+        The records stay in the log and may still commit, so their orders keep waiting.
+        """
         for slot in [slot for slot in self._slots.values() if slot.pending]:
             late = [each for each in slot.pending if each.deadline_ms <= now_ms and each.replies]
             for each in late:
@@ -373,8 +444,11 @@ class CoordinatorRuntime(Generic[S]):
                     ticket.fail(client_error(ErrorCode.REQUEST_TIMED_OUT))
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Unload shards that are led elsewhere or deleted, and load those newly led here. Loading
-        is eager because a transaction must end even if no client asks about it."""
+        """Unload the shards of partitions that moved or were deleted, and load newly led ones.
+
+        Loading does not wait for a request, because a transaction must end even if no client asks
+        about it.
+        """
         del old
         if delta.topics is None:
             return
@@ -386,7 +460,10 @@ class CoordinatorRuntime(Generic[S]):
             self.load_all()
 
     def load_all(self) -> None:
-        """Load what this node leads and has records of: sessions and transactions go on."""
+        """Load every partition that this node leads and has files of.
+
+        This resumes their sessions and transactions.
+        """
         topic = self._node.image.topics.by_name.get(self.topic)
         for number in () if topic is None else topic.partitions:
             used = self._logs.has_files(self.topic, number) and number not in self._slots
@@ -408,6 +485,7 @@ class CoordinatorRuntime(Generic[S]):
         self.timers.close()
 
     def _check(self, number: int) -> ErrorCode:
+        """The error for a request to partition `number`; NONE if this node can coordinate it."""
         if self._stopping or number >= self.partitions:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         partition = self._node.image.topics.partition(self.topic, number)
@@ -417,6 +495,7 @@ class CoordinatorRuntime(Generic[S]):
         return client_error(found) if isinstance(found, ErrorCode) else ErrorCode.NONE
 
     def _serves(self, slot: Slot[S]) -> bool:
+        """Whether this node still leads the slot's partition, in the epoch in which it was loaded."""
         hosted = slot.hosted
         return (
             hosted is not None and not hosted.error() and hosted.replica.leader_epoch == slot.epoch
@@ -432,6 +511,7 @@ class CoordinatorRuntime(Generic[S]):
         return slot
 
     async def _loaded(self, slot: Slot[S]) -> None:
+        """Load the slot's shard, activate it, and run the requests that waited for it."""
         node = self._node
         error = ErrorCode.NONE
         begun_ms = node.clock.monotonic_ms()
@@ -448,7 +528,8 @@ class CoordinatorRuntime(Generic[S]):
             job = node.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
             count = await load_shard(hosted, slot.shard, self._types, ports, job)
         except DamagedAt as damage:
-            # The replica hands over and is repaired; the healer says so in the log.
+            # The healer moves leadership to another replica if it can, repairs this one, and logs
+            # the damage.
             self._logs.on_damage(hosted.log, damage.offset)
             error = ErrorCode.KAFKA_STORAGE_ERROR
         except KafkaError as failure:
@@ -475,7 +556,7 @@ class CoordinatorRuntime(Generic[S]):
             self._node.scheduler.defer(partial(self.run_on, slot.number, *request))
 
     def _report_loads(self) -> None:
-        """One line for all the shards that were loaded together."""
+        """Once no shard is loading, log one line for all the shards that were loaded together."""
         if self._unreported and not self.loading:
             counts, self._unreported = self._unreported, []
             text = "%s is loaded: %d records in %d of its partitions"
@@ -489,6 +570,7 @@ class CoordinatorRuntime(Generic[S]):
                 request.ticket.fail(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
     def _give_up(self, slot: Slot[S], error: ErrorCode) -> None:
+        """Drop a slot whose load failed, and fail the requests that waited for it."""
         if self._slots.get(slot.number) is slot:
             del self._slots[slot.number]
         self._report_loads()
@@ -513,5 +595,6 @@ class CoordinatorRuntime(Generic[S]):
             ticket.fail(ErrorCode.NOT_COORDINATOR)
 
     def _timer(self, number: int, key: TimerKey) -> None:
-        held_back = self._node.checked_clock.held_back_ms()  # only timers expire anything
+        # Only timers delete expired state, so only they need `held_back`.
+        held_back = self._node.checked_clock.held_back_ms()
         self.act(number, lambda shard, now: shard.timer(key, now._replace(held_back=held_back)))

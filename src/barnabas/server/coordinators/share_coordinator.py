@@ -1,4 +1,7 @@
-"""The share coordinator of this node: shards of delivery state, bound to its metadata and logs."""
+"""This node's share coordinator, which connects the share shards to its metadata and logs.
+
+A shard (`share/shard.py`) holds the delivery state in one partition of __share_group_state.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class ShareCoordinator:
-    """Stores what share groups have delivered."""
+    """The interface through which the node stores and reads share groups' delivery state."""
 
     def __init__(self, parts: CoordinatorParts) -> None:
         node = self._node = parts.node
@@ -61,7 +64,7 @@ class ShareCoordinator:
         )
 
     def submit(self, api: StateApi[R], key: ShareKey, part: Message) -> FutureHandle:
-        """Start one partition of a request. Pass the handle to `result_of`."""
+        """Start handling one partition of a request. Pass the returned handle to `result_of`."""
         ticket = FutureHandle()
 
         def decide(shard: ShareShard, now: Now) -> Effects:
@@ -77,14 +80,14 @@ class ShareCoordinator:
         return ticket
 
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Follow leadership, and forget the state of deleted topics."""
+        """Load and unload shards as their leaders change, and remove the state of deleted topics."""
         self.runtime.publish(old, new, delta)
         if delta.topics is not None and delta.topics.deleted:
             for number in self.runtime.loaded():
                 self.runtime.act(number, ShareShard.topics_deleted)
 
     def stop(self) -> None:
-        """The node stops."""
+        """Unload all shards."""
         self.runtime.stop()
 
     def _leader_epoch(self, topic_id: bytes, partition: int) -> int | None:
@@ -101,7 +104,10 @@ class ShareCoordinator:
 
 
 async def result_of(api: StateApi[R], key: ShareKey, ticket: FutureHandle) -> R:
-    """The result of `ShareCoordinator.submit`, once it is committed. Errors are in the result."""
+    """Wait for the committed result of `ShareCoordinator.submit`.
+
+    An error is returned in the result, not raised.
+    """
     try:
         return cast(R, await ticket.response())
     except KafkaError as error:

@@ -1,4 +1,8 @@
-"""Timers for member sessions, which are many and are reset far more often than they fire."""
+"""The timers of a coordinator's shards.
+
+Most are members' session timers. There are many of them, and they are postponed far more often than
+they fire, so postponing is made cheap.
+"""
 
 from __future__ import annotations
 
@@ -13,22 +17,27 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.core.effects import TimerKey
 
 Name: TypeAlias = "tuple[int, TimerKey]"
-"""(partition of the coordinator's topic, key of the shard)."""
+"""Identifies a timer: (partition of the coordinator's topic, the shard's timer key)."""
 
-#: Timers fired in one loop iteration; the rest wait for the next.
+#: The most timers that fire in one iteration of the event loop. The rest wait for the next.
 FIRED_AT_ONCE: Final = 200
-#: Timers examined in one iteration, about 2 ms. Most have been postponed since they were set.
+#: The most timers that are examined in one iteration of the event loop, which takes about 2 ms.
+#: Most turn out to have been postponed.
 LOOKED_AT_ONCE: Final = 2_000
-#: Distant deadlines are rounded down to a multiple of this, so that they share heap entries.
+#: A distant deadline's bucket is rounded down to a multiple of this, so that many timers share one
+#: heap entry.
 COARSE_MS: Final = 1_024
 
 
 class Timers:
-    """One heap and one clock timer for all shards of a coordinator.
+    """The timers of all shards of a coordinator, on one heap and one timer of the clock.
 
-    Postponing a timer is one dictionary write: it changes buckets only when its old deadline comes.
-    Cancelled timers are removed at once, since a session may last half an hour. `fire(partition,
-    key)` is called on the loop, after the timer is removed.
+    Each timer is in a *bucket*, which is a time at or before its deadline. Postponing a timer is
+    one dictionary write: the timer moves to a later bucket only when the time of its current bucket
+    comes. A cancelled timer is removed immediately, because a session's bucket may be half an hour
+    away.
+
+    `fire(partition, key)` is called on the event loop, after the timer is removed.
     """
 
     def __init__(self, clock: Clock, fire: Callable[[int, TimerKey], None]) -> None:
@@ -36,11 +45,11 @@ class Timers:
         self._fire = fire
         self._deadlines: dict[Name, int] = {}
         self._buckets: dict[Name, int] = {}
-        """The bucket of each timer: a time at or before its deadline."""
+        """Timer -> the time of its bucket."""
         self._names: dict[int, dict[Name, None]] = {}
-        """The timers in each bucket."""
+        """The time of a bucket -> the timers in it."""
         self._times: list[int] = []
-        """A heap of the keys of `_names`."""
+        """A heap of the buckets' times, which are the keys of `_names`."""
         self._wake: Timer | None = None
         self._wake_at = 0
 
@@ -48,7 +57,7 @@ class Timers:
         return len(self._deadlines)
 
     def set(self, name: Name, at_ms: int) -> None:
-        """Run out at this monotonic time; replaces what was set under `name`."""
+        """Set the timer `name` to fire at this monotonic time, replacing its previous deadline."""
         self._deadlines[name] = at_ms
         place = self._buckets.get(name)
         if place is None or at_ms < place:
@@ -57,12 +66,12 @@ class Timers:
             self._arm()
 
     def cancel(self, name: Name) -> None:
-        """Forget it; harmless when there is none."""
+        """Cancel a timer. Does nothing if it is not set."""
         if self._deadlines.pop(name, None) is not None:
             self._remove(name)
 
     def drop(self, partition: int) -> None:
-        """Forget all timers of a shard."""
+        """Cancel all timers of a shard."""
         for name in [name for name in self._deadlines if name[0] == partition]:
             self.cancel(name)
         self._names = {at: names for at, names in self._names.items() if names}
@@ -70,7 +79,7 @@ class Timers:
         heapify(self._times)
 
     def close(self) -> None:
-        """Forget everything."""
+        """Cancel all timers of all shards."""
         if self._wake is not None:
             self._wake.cancel()
             self._wake = None
@@ -110,7 +119,7 @@ class Timers:
         self._wake = None
         now = self._clock.monotonic_ms()
         for name in self._due(now):
-            # One that ran out before it in this turn may have cancelled or moved it.
+            # A timer that fired earlier in this loop may have cancelled or postponed this one.
             deadline = self._deadlines.get(name)
             if deadline is not None and deadline <= now:
                 self.cancel(name)
@@ -118,7 +127,7 @@ class Timers:
         self._arm()
 
     def _due(self, now: int) -> list[Name]:
-        """Remove and return the due timers; move postponed ones to new buckets."""
+        """Take the due timers out of their buckets and return them. Postponed ones get new buckets."""
         due: list[Name] = []
         looks = LOOKED_AT_ONCE
         while looks and len(due) < FIRED_AT_ONCE and self._times and self._times[0] <= now:

@@ -1,4 +1,10 @@
-"""The transaction coordinator of this node: shards of transactional ids, and the markers they order."""
+"""This node's transaction coordinator, which runs the transaction shards and sends their markers.
+
+A shard (`transactions/shard.py`) holds the transactional ids in one partition of
+__transaction_state. When it has committed a transaction's Prepare record, it orders the markers to
+be sent. This module writes them to the transaction's partitions, retrying as needed, and reports
+back to the shard.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +41,11 @@ log = logging.getLogger("barnabas.server")
 RETRY_FIRST_MS: Final = 50
 RETRY_LAST_MS: Final = 500
 
-#: A newer producer or a newer coordinator was there: the transaction is no longer ours to end.
+#: Errors that mean that the partition has seen a newer producer epoch or coordinator epoch. This
+#: coordinator then stops trying to end the transaction.
 _OVERTAKEN: Final = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
-#: The partition will never take a marker, and needs none.
+#: Results after which a partition needs no retry. Either it has the marker, or it can never take
+#: one and needs none.
 _NEEDLESS: Final = (
     ErrorCode.NONE,
     ErrorCode.UNSUPPORTED_VERSION,
@@ -48,7 +56,7 @@ _NO_COMPRESSION: Final = 0
 
 
 class TransactionCoordinator:
-    """The handlers' interface to transactional ids and their transactions."""
+    """The interface through which request handlers reach transactional ids and their transactions."""
 
     def __init__(self, parts: CoordinatorParts) -> None:
         node = self._node = parts.node
@@ -85,7 +93,7 @@ class TransactionCoordinator:
         ticket: Ticket,
         decide: Callable[[TransactionShard, Now], Effects],
     ) -> None:
-        """Let the shard of a transactional id decide; its effects answer the ticket."""
+        """Run `decide` on a transactional id's shard. Its effects respond to `ticket`."""
         self.runtime.run(transactional_id, decide, ticket)
 
     async def ask(
@@ -93,7 +101,7 @@ class TransactionCoordinator:
         transactional_id: str,
         decide: Callable[[TransactionShard, Now, FutureHandle], Effects],
     ) -> Any:
-        """Like `run`, for one part of a request; returns the response. Raises `KafkaError`."""
+        """Like `run`, but return the response instead of sending it. Raises `KafkaError`."""
         ticket = FutureHandle()
         self.runtime.run(transactional_id, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
@@ -103,7 +111,7 @@ class TransactionCoordinator:
         number: int,
         decide: Callable[[TransactionShard, Now, FutureHandle], Effects],
     ) -> Any:
-        """Like `ask`, for the shard of a partition. Raises `KafkaError`."""
+        """Like `ask`, but for the shard of partition `number`. Raises `KafkaError`."""
         ticket = FutureHandle()
         self.runtime.run_on(number, lambda shard, now: decide(shard, now, ticket), ticket)
         return await ticket.response()
@@ -117,9 +125,12 @@ class TransactionCoordinator:
         self.runtime.stop()
 
     def _new_producer_id(self) -> int:
-        """Raises `KafkaError` COORDINATOR_LOAD_IN_PROGRESS while a block is being fetched. The
-        fetch starts here because a timed-out transaction with an exhausted epoch has no client to
-        start it."""
+        """Take an unused producer id, and start fetching a new block of ids if none is left.
+
+        Raises `KafkaError` COORDINATOR_LOAD_IN_PROGRESS until the block arrives. The fetch must
+        start here, because aborting a timed-out transaction with an exhausted epoch needs an id,
+        and has no client request that could start it.
+        """
         ids = self._producer_ids
         if not ids.at_hand:
             self._node.spawn(ids.fetch())
@@ -137,7 +148,8 @@ class TransactionCoordinator:
     async def _send(self, number: int, order: SendMarkers) -> None:
         """Write the marker to every partition of a transaction, then complete it in the shard.
 
-        Returns early if the shard is unloaded: the next coordinator starts over.
+        Returns early if the shard is unloaded, because the next coordinator sends the markers
+        again.
         """
         runtime, node = self.runtime, self._node
         shard = runtime.shard(number)
@@ -172,12 +184,12 @@ class TransactionCoordinator:
             runtime.act(number, lambda shard, now: shard.markers_written(order, now))
 
     def _exists(self, place: TopicPartition) -> bool:
-        """A partition that is deleted needs no marker."""
+        """Whether the partition still exists. A deleted partition needs no marker."""
         return self._node.image.topics.partition(*place) is not None
 
 
 def transaction_settings(config: BrokerConfig) -> TransactionSettings:
-    """What the node's configuration says about transactions."""
+    """Read the settings of transactions from the node's configuration."""
     return TransactionSettings(
         max_timeout_ms=config.get_int("transaction.max.timeout.ms"),
         id_expiration_ms=config.get_int("transactional.id.expiration.ms"),

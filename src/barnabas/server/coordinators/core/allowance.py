@@ -1,6 +1,10 @@
 """A memory limit on one kind of client-created state: members, offsets, producers or configs.
 
-Decisions check the limit before they add anything. Replay only counts, so a log always loads.
+A decision checks the limit before it adds anything. Replay only counts the usage and never refuses
+a record, so a log can always be loaded.
+
+Usage is measured twice. `total` is all the estimated bytes. `excess` is the part of the total by
+which entries are larger than a normal entry, and it has a lower limit.
 """
 
 from __future__ import annotations
@@ -12,22 +16,24 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 UNBOUNDED: Final = 1 << 62
 EXCESS_SHARE: Final = 8
-"""Bytes beyond the normal size of entries may use 1/8 of the limit, so that a few huge entries
-cannot crowd out thousands of normal ones."""
+"""Excess bytes may use 1/8 of the limit, so a few huge entries cannot crowd out normal ones."""
 RESERVE_SHARE: Final = 10
-"""1/10 of the limit is reserved for existing clients, so that they keep working when it is full."""
+"""1/10 of the limit is reserved for existing clients, so they still work if the rest is full."""
 
 
 def text_bytes(text: str) -> int:
-    """An upper bound on a string's memory: one wide character makes Python widen all of them."""
+    """An upper bound on the bytes that a string's characters take in memory.
+
+    One wide character makes Python widen all characters of the string.
+    """
     return len(text) if text.isascii() else 4 * len(text)
 
 
 class Allowance:
-    """One limit and its usage.
+    """One memory limit, and how much of it is in use.
 
-    `total` is the estimated bytes in use, and `excess` the part of it beyond the normal size of the
-    entries. `refused` is called on every refusal.
+    `total` is the estimated bytes in use, and `excess` is the part of them beyond the normal size
+    of the entries. `refused` is called each time something is refused for lack of memory.
     """
 
     def __init__(
@@ -43,8 +49,11 @@ class Allowance:
         self.excess = 0
 
     def fits(self, total: int, excess: int, *, known: bool) -> bool:
-        """Whether this many more bytes fit. A `known` client may use the reserve. A change that
-        adds nothing always fits."""
+        """Whether `total` more bytes, of which `excess` are excess, stay within the limits.
+
+        A `known` client, which already has state here, may also use the reserve. A change that adds
+        nothing always fits.
+        """
         limit = self.limit if known else self.limit - self.limit // RESERVE_SHARE
         excess_limit = limit // EXCESS_SHARE if self._excess_limit is None else self._excess_limit
         return (total <= 0 or self.total + total <= limit) and (
@@ -52,13 +61,15 @@ class Allowance:
         )
 
     def note_refusal(self) -> None:
-        """Report that something did not fit."""
+        """Call the `refused` callback, because something did not fit within the limit."""
         if self._refused is not None:
             self._refused()
 
     def admit(self, total: int, excess: int, *, known: bool) -> None:
-        """Raise `KafkaError` COORDINATOR_NOT_AVAILABLE, which all clients retry, unless it
-        `fits`."""
+        """Check that the additional bytes fit, as `fits` does.
+
+        Otherwise raises `KafkaError` COORDINATOR_NOT_AVAILABLE, which all clients retry.
+        """
         if not self.fits(total, excess, known=known):
             self.note_refusal()
             raise KafkaError(
@@ -68,8 +79,11 @@ class Allowance:
 
 
 class Account:
-    """One shard's share of an allowance. It counts only between `open` and `close`, so a shard that
-    fails to load leaves nothing behind."""
+    """The memory that one shard uses of a shared `Allowance`.
+
+    The usage counts against the allowance only between `open` and `close`, so a shard that fails to
+    load leaves nothing charged.
+    """
 
     def __init__(self) -> None:
         self.allowance = Allowance()

@@ -1,4 +1,8 @@
-"""The effects of a coordinator's decision, and the interfaces of shards and waiting requests."""
+"""The effects of a coordinator's decision, and the interfaces of shards and waiting requests.
+
+A decision is a call into a shard for a request or a timer. It does no I/O: it returns `Effects`,
+which `coordinators/runtime.py` carries out.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ TimerKey: TypeAlias = Hashable
 
 
 class Now(NamedTuple):
-    """The time of a decision, ms: `wall` for what is stored, `monotonic` for deadlines."""
+    """The time of a decision in ms: `wall` for stored timestamps, `monotonic` for deadlines."""
 
     wall: int
     monotonic: int
@@ -24,10 +28,10 @@ class Now(NamedTuple):
 
 
 class Ticket(Protocol):
-    """A request that waits for its response. Exactly one method is called, once.
+    """A handle to a request that waits for its response.
 
-    A decision may keep a ticket in the shard and reply to it in a later decision, as when a
-    JoinGroup waits for the other members.
+    Exactly one of its methods is called, once. A decision may keep a ticket in the shard and reply
+    to it in a later decision, as when a JoinGroup waits for the other members.
     """
 
     def answer(self, response: Message) -> None:
@@ -38,26 +42,26 @@ class Ticket(Protocol):
 
 
 class Effects:
-    """What the runtime does after a decision, in this order.
+    """The result of a decision: the work that the runtime has to do, in this order.
 
-    1. Append `records` as one batch and replay them at once. If the append fails, the effects of
-       `refused(error)` replace all the others. Without `refused`, every reply becomes a
-       `Ticket.fail` with the error that the client should see.
-    2. Set `timers`: (key, monotonic ms), or (key, None) to cancel one.
-    3. Send `replies` once the high watermark has passed the partition's current end. Even a reply
-       without records therefore never shows state that may still be lost.
-    4. Only then pass `orders` to the coordinator: plain values that describe work outside the
-       shard, such as sending transaction markers. If the shard is unloaded first they are dropped,
-       and the next load issues them again.
+    1. Append `records` as one batch and replay them immediately. If the append fails, the runtime
+       calls `refused(error)` and carries out the effects that it returns instead of these. Without
+       `refused`, every ticket in `replies` fails with the error that the client should see.
+    2. Set `timers`. Each is (key, monotonic ms), or (key, None) to cancel a timer.
+    3. Send `replies` once the high watermark has passed the partition's current end. So even a
+       reply without records never shows state that may still be lost.
+    4. Only then pass `orders` to the coordinator. An order is a plain value that describes work
+       outside the shard, such as sending transaction markers. If the shard is unloaded first, its
+       orders are dropped, and the next load issues them again.
 
     `producer` is (producer id, epoch) if the records are part of a transaction (TxnOffsetCommit).
     `guard` is that transaction's verification guard (KIP-890), or None if the transaction is
     already open on the partition.
 
-    `divisible` means that the records are independent (tombstones), or that there is only one and it
-    must be written (the end of a transaction). The runtime then splits batches that would exceed
-    max.message.bytes, and accepts a single record that exceeds it. If a later batch fails, the
-    earlier ones stay.
+    `divisible` lifts the limit of max.message.bytes: the runtime splits the records into several
+    batches, and accepts a single record that exceeds the limit. If a later batch fails, the earlier
+    ones stay in the log. Set it for independent records, such as tombstones, and for a single
+    record that must be written, such as the end of a transaction.
     """
 
     __slots__ = (
@@ -87,7 +91,7 @@ class Effects:
         return self
 
     def write(self, key: Message, value: Message | None, version: int = 0) -> None:
-        """Append a record."""
+        """Add a record to append. A `value` of None makes it a tombstone."""
         self.records.append(CoordinatorRecord(key, value, version))
 
     def order(self, order: object) -> Effects:
@@ -118,12 +122,12 @@ class Effects:
 
 
 class Origin(NamedTuple):
-    """The position and producer of a replayed record."""
+    """Where a replayed record is in the log, and which producer wrote it."""
 
     offset: int
     timestamp: int
     producer_id: int
-    """-1 outside of a transaction."""
+    """The producer of the record's transaction, or -1 if the record is not transactional."""
     producer_epoch: int
 
 
@@ -139,24 +143,24 @@ class Rows(NamedTuple):
 class Shard(Protocol):
     """The state machine of one partition of a coordinator's topic.
 
-    Loading calls `replay` and `replay_marker` for the whole log, then `activate`. After that the
-    shard makes decisions, and each of their records is replayed at once.
+    Loading calls `replay` and `replay_marker` for the whole log, and then `activate`. From then on
+    the shard makes decisions, and their records are replayed as soon as they are appended.
     """
 
     def replay(self, record: AnyRecord, origin: Origin) -> None:
-        """Apply a record. Never rejects it and never reads a clock."""
+        """Apply a record to the state. This must never reject the record or read a clock."""
 
     def replay_marker(self, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
         """Apply or discard the records of a producer's transaction, which has ended."""
 
     def activate(self, now: Now) -> Effects:
-        """Loading is complete: restart sessions and resume unfinished work."""
+        """Restart sessions and resume unfinished work. Called once, when loading is complete."""
 
     def timer(self, key: TimerKey, now: Now) -> Effects:
         """Handle an expired timer. The timer is removed before the call."""
 
     def unload(self) -> list[Ticket]:
-        """Return all waiting requests, because leadership is lost or the node is stopping."""
+        """Return all waiting requests. Called when the node loses leadership or is stopping."""
 
 
 @runtime_checkable
@@ -164,6 +168,8 @@ class BulkShard(Protocol):
     """A shard that can replay many records of one type faster than one at a time."""
 
     def replay_rows(self, rows: Rows, start: int) -> int:
-        """Replay rows from index `start`, with the same result as `replay`. Returns the index of
-        the first row of another type or of unusual form, which the caller passes to `Shard.replay`.
+        """Replay consecutive rows from index `start`, with the same result as `Shard.replay`.
+
+        Stops at the first row of another type or of an unusual layout, and returns its index. The
+        caller passes that row to `Shard.replay`.
         """

@@ -1,4 +1,8 @@
-"""Clients' regular expressions: RE2 syntax, linear matching time, and size limits."""
+"""Compiles clients' regular expressions, with RE2's syntax, linear matching time and size limits.
+
+The RE2 library is used if it is installed, and `barnabas.automata` otherwise. The cost of matching
+is measured in *steps*: one step is one instruction of the compiled pattern, run for one character.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +16,16 @@ try:
 except ImportError:
     re2 = None
 
-#: Compiling blocks the event loop. These limits keep the worst known case near 10 ms: a long
-#: pattern is slow to parse, and each Unicode class (`\pL` has hundreds of ranges) takes 0.25 ms.
+#: Limits on a pattern's length and on its Unicode classes. Compiling blocks the event loop, and
+#: these keep the worst known case near 10 ms. A long pattern is slow to parse, and each Unicode
+#: class (`\pL` has hundreds of ranges) takes 0.25 ms.
 BYTES_MAX: Final = 8_192
 UNICODE_CLASSES_MAX: Final = 32
-#: RE2's `max_mem` for compiling: about 3,000 instructions, one per plain character. A chain of `a?`
-#: takes quadratic time.
+#: RE2's `max_mem` when a pattern is checked. It allows about 3,000 instructions, and a plain
+#: character takes one. The size is limited because a chain of `a?` takes quadratic time.
 PROGRAM_BYTES: Final = 40 << 10
-#: Without RE2: the instructions that repeats may add, and a step's cost in steps of RE2.
+#: These two apply without RE2. `GROWTH_MAX` limits how many instructions the repeats in a pattern
+#: may add. `STEP_COST` is how many RE2 steps take as long as one step of `barnabas.automata`.
 GROWTH_MAX: Final = 4_000
 STEP_COST: Final = 20
 _ERRORS: Final = (ValueError,) if re2 is None else (ValueError, re2.error)
@@ -30,7 +36,10 @@ class BadExpression(ValueError):
 
 
 def check_expression(regex: str) -> int:
-    """Return the most steps that matching takes per character. Raises `BadExpression`."""
+    """Check an expression against the limits, and return its worst-case steps per character.
+
+    Raises `BadExpression`.
+    """
     try:
         if len(regex.encode()) > BYTES_MAX:
             raise BadExpression(f"longer than {BYTES_MAX} bytes")
@@ -50,11 +59,14 @@ def check_expression(regex: str) -> int:
 
 
 def whole_matcher(regex: str) -> Callable[[str], Iterable[bool]]:
-    """A function that yields False between slices of work, then True if a whole name matches.
+    """Compile `regex` into a function that tests whether it matches an entire name.
 
-    RE2 gets a set of one pattern, because the library's `fullmatch` allocates objects and costs ten
-    times as much. It keeps the default memory budget; with less it would match more slowly.
-    Raises `BadExpression`.
+    The function returns an iterable. Each False in it marks a point where the caller may pause, and
+    a final True means that the name matches.
+
+    With RE2 the pattern is compiled as a set of one, because the library's `fullmatch` allocates
+    objects and costs ten times as much. The set keeps RE2's default memory budget, because it would
+    match more slowly with less. Raises `BadExpression`.
     """
     try:
         if re2 is None:

@@ -1,7 +1,8 @@
-"""Keys and values of coordinator records: a 16-bit type or version, then the message.
+"""Encodes and decodes the keys and values of coordinator records.
 
-The number in front of a key is the type of the record; in front of a value, the value's version.
-Keys are never flexible. A null value is a tombstone.
+A key is the record's type as a 16-bit number, followed by the key message. A value is its version
+as a 16-bit number, followed by the value message. Keys never use the flexible encoding. A null
+value is a tombstone.
 """
 
 from __future__ import annotations
@@ -33,8 +34,11 @@ class CoordinatorRecord(NamedTuple):
 
 
 class ReadyRecord:
-    """A frequent record that encodes itself without building messages. `key` and `value` build them
-    on demand. It equals the `CoordinatorRecord` of the same messages."""
+    """The base class of frequent records that encode themselves without building message objects.
+
+    `key` and `value` build the messages on demand. An instance compares equal to the
+    `CoordinatorRecord` that has the same messages.
+    """
 
     __slots__ = ()
     __hash__ = None  # type: ignore[assignment]
@@ -93,9 +97,9 @@ def encode_record(record: AnyRecord) -> tuple[bytes, bytes | None]:
 def decode_record(
     types: RecordTypes, key: Buffer | None, value: Buffer | None
 ) -> CoordinatorRecord | None:
-    """The record, or None for a type or a version of a later release, which a loader skips.
+    """Decode a record. Returns None if its type or version is unknown.
 
-    Raises `DamagedRecord`.
+    Such a record was written by a later release, and loading skips it. Raises `DamagedRecord`.
     """
     if key is None or len(key) < _NUMBER.size:
         raise DamagedRecord("a record without the type in its key")

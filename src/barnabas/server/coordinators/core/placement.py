@@ -1,4 +1,4 @@
-"""Which partition of an internal topic is responsible for a group or a transactional id."""
+"""Maps a group id or a transactional id to the internal topic's partition that coordinates it."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from functools import lru_cache
 from typing import Final
 
 _UNITS: Final = "utf-16-be"
-#: Up to this length a plain loop is faster.
+#: For strings up to this length, a plain loop is faster than `_folded`.
 _SHORT: Final = 64
 
 
 # Cached, because names can have 32,767 characters and are repeated in every request.
 @lru_cache(maxsize=128)
 def java_hash(text: str) -> int:
-    """`String.hashCode` of Java: over UTF-16 code units, a signed 32-bit number."""
+    """Java's `String.hashCode`: a signed 32-bit hash of the string's UTF-16 code units."""
     value = 0
     if len(text) <= _SHORT and text.isascii():
         for byte in text.encode():
@@ -24,10 +24,11 @@ def java_hash(text: str) -> int:
 
 
 def _folded(units: bytes) -> int:
-    """The unsigned hash without a loop over characters, which would take milliseconds.
+    """Compute the unsigned hash without a loop over characters, which would take milliseconds.
 
-    One large integer serves as a vector of 64-bit lanes. Each lane gets the hash of its four units;
-    then the upper half is folded onto the lower, by hash(a + b) = hash(a) * 31 ** len(b) + hash(b).
+    One large integer serves as a vector of 64-bit lanes. First each lane gets the hash of its four
+    code units. Then the upper half of the lanes is repeatedly folded onto the lower half, using
+    hash(a + b) = hash(a) * 31 ** len(b) + hash(b).
     """
     lanes = (len(units) + 7) // 8
     ones = int.from_bytes((1).to_bytes(8, "big") * lanes, "big")
@@ -46,7 +47,8 @@ def _folded(units: bytes) -> int:
 def partition_for(name: str, partitions: int) -> int:
     """The partition of an internal topic that coordinates `name`.
 
-    Kafka takes the absolute value of the hash, and 0 for -2**31, which has none in 32 bits.
+    Like Kafka, this uses the absolute value of the hash. -2**31 has no absolute value in 32 bits,
+    and maps to partition 0.
     """
     value = abs(java_hash(name))
     return 0 if value == 1 << 31 else value % partitions

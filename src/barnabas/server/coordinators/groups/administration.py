@@ -40,7 +40,7 @@ def describe(state: GroupsState, group_id: str, version: int) -> DescribedGroup:
 
 
 def deletion_bytes(state: GroupsState, group_id: str) -> int:
-    """The approximate uncompressed size of a group's tombstones; 0 if it cannot be deleted."""
+    """Estimate the uncompressed size of a group's tombstones; 0 if the group cannot be deleted."""
     group = state.groups.get(group_id)
     if group is None or group.check_delete:
         return 0

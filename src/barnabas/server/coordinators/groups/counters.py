@@ -4,7 +4,10 @@ from __future__ import annotations
 
 
 class GroupCounters:
-    """Shared by all shards of a coordinator. Records replayed during a load are not counted."""
+    """The event counts of one group coordinator, shared by all its shards.
+
+    Records that are replayed during a load are not counted.
+    """
 
     __slots__ = (
         "completed_rebalances",
@@ -17,12 +20,12 @@ class GroupCounters:
 
     def __init__(self) -> None:
         self.offset_commits = 0
-        """Offsets, not requests."""
+        """Committed offsets. A request counts once for each of its partitions."""
         self.offset_expirations = 0
         self.offset_deletions = 0
-        """By OffsetDelete and DeleteGroups."""
+        """Offsets deleted by OffsetDelete and DeleteGroups."""
         self.completed_rebalances = 0
-        """Of classic groups: all members have their assignment."""
+        """Rebalances of classic groups that ended with an assignment for all members."""
         self.consumer_rebalances = 0
-        """Of consumer groups: a new epoch."""
+        """Rebalances of consumer groups. Each new group epoch counts as one."""
         self.streams_rebalances = 0

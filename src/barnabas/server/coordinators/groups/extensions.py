@@ -1,7 +1,8 @@
 """How share groups and streams groups plug into a `GroupShard`.
 
-Each kind has a package that is imported with its first record or request, so a node that has no such
-groups does not load it. A kind is a subclass of `ExtensionGroup` and a row of `_REPLAYS`.
+Each of these group types is an *extension*. Its package is imported with its first record or
+request, so a node that has no such groups does not load it. An extension consists of a subclass of
+`ExtensionGroup` and an entry in `_REPLAYS`.
 """
 
 from __future__ import annotations
@@ -44,37 +45,40 @@ class ExtensionTimer(ABC):
 
     @abstractmethod
     def expired(self, state: GroupsState, effects: Effects, now: Now) -> None:
-        """Add the consequences to `effects`. If their write fails, the timer is set again."""
+        """Handle the expiry by adding to `effects`. If their write fails, the timer is set again."""
 
 
 class ExtensionGroup(ABC):
-    """What the shard needs of a group. The defaults suit a kind that has no committed offsets."""
+    """The base class of share groups and streams groups: the interface that the shard uses.
+
+    The defaults suit a group type that has no committed offsets.
+    """
 
     group_id: str
     kind: str
-    """Its type in ListGroups."""
+    """The group's type in ListGroups."""
     protocol_type: str
     client_bytes = 0
-    """The estimated memory of what members supplied (`memory_accounting.py`)."""
+    """The estimated memory of client-supplied data (see `memory_accounting.py`)."""
     derived_bytes = 0
     """The estimated memory of assignments."""
     has_offsets = False
-    """Whether OffsetDelete knows the group."""
+    """Whether this group type has offsets. If not, OffsetDelete does not find the group."""
     offsets_deletable = True
 
     @property
     @abstractmethod
     def members(self) -> Mapping[str, object]:
-        """By member id."""
+        """The group's members, by member id."""
 
     @property
     @abstractmethod
     def state(self) -> Enum:
-        """Its value is the name that clients see."""
+        """The group's state. The enum's value is the name that clients see."""
 
     @abstractmethod
     def subscriptions(self) -> dict[str, frozenset[str]]:
-        """The topic names that each member reads, by member id."""
+        """The topic names that each member subscribes to, by member id."""
 
     @abstractmethod
     def write_tombstones(self, effects: Effects) -> None:
@@ -88,7 +92,7 @@ class ExtensionGroup(ABC):
 
     @abstractmethod
     def topics_changed(self, names: Set[str]) -> None:
-        """These topics were created, deleted or changed."""
+        """Notify the group that these topics were created, deleted or changed."""
 
     @property
     def may_expire(self) -> bool:
@@ -97,12 +101,12 @@ class ExtensionGroup(ABC):
 
     @property
     def replaceable(self) -> bool:
-        """Whether a JoinGroup may replace it with a classic group."""
+        """Whether a JoinGroup may replace this group with a classic group."""
         return False
 
     @property
     def check_delete(self) -> ErrorCode:
-        """The error for DeleteGroups, if any."""
+        """The error that DeleteGroups returns for this group; NONE if it may be deleted."""
         return ErrorCode.NON_EMPTY_GROUP if self.members else ErrorCode.NONE
 
     def check_commit(
@@ -124,10 +128,10 @@ class ExtensionGroup(ABC):
         return ErrorCode.NONE
 
     def is_subscribed(self, topic: str) -> bool:
-        """Whether a member reads it, so that its offsets are kept."""
+        """Whether a member subscribes to the topic, in which case its offsets are not deleted."""
         del topic
         return False
 
     def offset_age_begins(self, commit_ms: int) -> int | None:
-        """The time from which an offset's retention runs."""
+        """The time from which an offset's retention period is counted."""
         return commit_ms

@@ -1,9 +1,9 @@
-"""The fast path for repeated heartbeats and offset commits of classic group members.
+"""The shard's part of the fast path for classic members' repeated heartbeats and offset commits.
 
 A consumer sends the same Heartbeat throughout a generation, and commits that differ only in the
-offset. `KnownMember` and `KnownPlace` cache the parsed constant part. Each use checks it again, by
-the rules of `classic` and `offsets`, which also handle every other case. `coordinators/fast_path.py`
-says what this saves.
+offset. `KnownMember` and `KnownPlace` cache the parsed fields that stay the same. The member is
+checked again on each use, by the same rules as in the packages `classic` and `offsets`, which
+handle every other case. `coordinators/fast_path.py` has the cache, and says how much time it saves.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 NEEDS_SLOW_PATH: Final = -1
 
-#: Version, offset, leader epoch, empty metadata, time of the commit.
+#: The start of an offset record's value: version, offset, leader epoch, empty metadata and commit
+#: time.
 _VALUE: Final = Struct(">hqibq")
 
 
@@ -43,8 +44,11 @@ class KnownMember:
         self.timer = SessionTimer(group_id, member_id)
 
     def session_ms(self, state: GroupsState) -> int:
-        """The session timeout, if this is a current member of a stable classic group, whose
-        heartbeats and commits are valid. Otherwise `NEEDS_SLOW_PATH`."""
+        """The member's session timeout, or `NEEDS_SLOW_PATH` if the fast path does not apply.
+
+        It applies to a current member of a stable classic group, because such a member's heartbeats
+        and commits are always valid.
+        """
         group = state.groups.get(self.group_id)
         if (
             isinstance(group, ClassicGroup)
@@ -57,7 +61,10 @@ class KnownMember:
 
 
 class KnownPlace:
-    """The group, topic and partition of a commit without metadata or expiry time."""
+    """The group, topic and partition of a repeated commit, with its record's constant bytes.
+
+    The commit must have no metadata and no expiry time.
+    """
 
     __slots__ = ("_tags", "key_bytes", "place", "topic_id", "value_size")
 
@@ -72,7 +79,7 @@ class KnownPlace:
     def committed(
         self, offset: int, leader_epoch: int, now_ms: int, record_offset: int
     ) -> Committed:
-        """The offset that replaying this commit stores. `now_ms` is wall time."""
+        """Build the table entry that replaying this commit would store. `now_ms` is wall time."""
         return Committed(offset, leader_epoch, "", now_ms, NO_EXPIRY, self.topic_id, record_offset)
 
     def value_bytes(self, offset: int, leader_epoch: int, now_ms: int) -> bytes:

@@ -1,4 +1,9 @@
-"""Counts the memory of group members against their allowance (`core/allowance.py`)."""
+"""Counts the memory of group members against the node's limit (`core/allowance.py`).
+
+Each member is charged a fixed amount, which covers a normal amount of client-supplied data. Data
+beyond that is charged as *excess*, which has a lower limit. Assignments that the coordinator
+computes are charged on top.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +18,16 @@ if TYPE_CHECKING:
 MEMBER_BYTES: Final = 8 * 1024
 """The fixed charge for each member, including its share of the group."""
 ORDINARY_BYTES: Final = 4 * 1024
-"""The part of that charge for client-supplied ids, metadata and assignment. Within it a group can
-rebalance even on a full node; more counts as excess."""
+"""The part of `MEMBER_BYTES` that covers client-supplied ids, metadata and assignment.
+
+A group whose members stay within this can rebalance even when the node is at its limit. Anything
+more counts as excess.
+"""
 PROTOCOL_BYTES: Final = 250
 COPIES: Final = 3
-"""Copies of each id: timers and tables keep those that came with other requests."""
+"""How many copies of each id are charged. Timers and tables keep copies from other requests."""
 SHORT_BYTES: Final = 256
-"""Client-supplied bytes that an empty group may keep uncharged, for its protocol type."""
+"""An empty group is not charged if it keeps at most this much, normally its protocol type."""
 
 
 def ids_bytes(*ids: str | None) -> int:
@@ -33,7 +41,7 @@ def protocols_bytes(protocols: Iterable[tuple[str, bytes]]) -> int:
 
 
 def _weight(group: AnyGroup, members: int = 0, client_bytes: int = 0) -> tuple[int, int]:
-    """(total, excess) of a group after adding `members` members and `client_bytes` bytes."""
+    """A group's (total, excess) bytes after adding `members` members and `client_bytes` bytes."""
     members += len(group.members)
     client_bytes += group.client_bytes
     if members:
@@ -52,7 +60,7 @@ class GroupMemory:
         self._weights: dict[str, tuple[int, int]] = {}
 
     def note(self, group_id: str, group: AnyGroup | None) -> None:
-        """Update the charge for a group. None means that it was deleted."""
+        """Update the charge for a group. `group` is None if it was deleted."""
         old = self._weights.get(group_id, (0, 0))
         new = (0, 0) if group is None else _weight(group)
         if new == old:
@@ -64,8 +72,11 @@ class GroupMemory:
             del self._weights[group_id]
 
     def admit(self, group: AnyGroup, members: int, client_bytes: int, *, at_least: int = 0) -> None:
-        """Raise `KafkaError` unless `group` fits with these additional members and bytes. It
-        replaces the charge of the group with the same id."""
+        """Raise `KafkaError` unless `group` fits with these additional members and bytes.
+
+        `group` is taken to replace any other group that is charged under the same id. `at_least` is
+        the minimum number of bytes that must be free.
+        """
         old = self._weights.get(group.group_id, (0, 0))
         new = _weight(group, members, client_bytes)
         total = max(at_least, new[0] - old[0])

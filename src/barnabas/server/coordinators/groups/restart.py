@@ -1,5 +1,8 @@
-"""Restarts all sessions after a load. A group rebalances if it exceeds the current size limit, or
-if a crash lost its rebalance after a downgrade."""
+"""Restarts the sessions of all members after a shard is loaded.
+
+A classic group also starts a rebalance if it exceeds the current size limit, or if a crash
+interrupted the rebalance that follows a downgrade (`consumer/downgrade.py`).
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,14 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.state import AnyGroup, GroupsState
 
 AT_ONCE: Final = 1_000
-"""How many groups and members one decision handles: a few milliseconds."""
+"""How many groups and members one step handles. They take a few milliseconds."""
 
 
 class Restart:
-    """Walks an already active shard in small steps.
+    """Restarts the sessions of a shard's groups in small steps, while the shard is already active.
 
-    Concurrent changes are harmless: a running session restarts again, and removed members are
-    skipped.
+    Changes between the steps are harmless. A session that is already running is restarted again,
+    and members that were removed are skipped.
     """
 
     def __init__(self, state: GroupsState) -> None:
@@ -32,7 +35,7 @@ class Restart:
         self._left = _groups_and_members(list(state.groups.values()))
 
     def step(self, effects: Effects, now: Now) -> bool:
-        """Do one step. True if more may remain."""
+        """Handle the next `AT_ONCE` groups and members. Returns True if more may remain."""
         scanned = 0
         for group, member_id in islice(self._left, AT_ONCE):
             scanned += 1
@@ -61,7 +64,7 @@ class Restart:
 
 
 def _groups_and_members(groups: list[AnyGroup]) -> Iterator[tuple[AnyGroup, str | None]]:
-    """Yield each group, then the members that it has at that time."""
+    """Yield (group, None) for each group, then (group, member id) for each of its current members."""
     for group in groups:
         yield group, None
         for member_id in list(group.members):

@@ -8,10 +8,11 @@ from typing import Final
 UNLIMITED: Final = (1 << 31) - 1
 
 #: How many recently issued member ids stay valid (`classic/issued_member_ids.py`). Kafka has no
-#: limit. Each costs a timer, and a group if the name is new: 2 kB until its session ends.
+#: such limit. Until its session ends, each id costs about 2 kB: a timer, and a group if the group
+#: id is new.
 ISSUED_IDS_MAX: Final = 10_000
-#: The size limit for those ids and their group ids. A member id starts with the client id, and both
-#: can have 32,767 bytes.
+#: The total size of the issued member ids and their group ids. A member id starts with the client
+#: id, and a client id or a group id can have 32,767 bytes.
 ISSUED_BYTES_MAX: Final = 8 << 20
 #: The memory limit for members between JoinGroup and SyncGroup (`classic/joining.py`).
 JOINING_BYTES_MAX: Final = 16 << 20
@@ -19,15 +20,17 @@ JOINING_BYTES_MAX: Final = 16 << 20
 
 @dataclass(frozen=True, slots=True)
 class ConsumerGroupSettings:
-    """Kafka's configs of consumer groups (KIP-848), by their names; times in ms.
+    """The settings of consumer groups (KIP-848). Times are in ms.
 
-    `assignors`: group.consumer.assignors, by their short names; the first is the default.
-    `upgrade`, `downgrade`, `mixed`: what group.consumer.migration.policy allows: classic groups
-    become consumer groups, the other way round, classic members join consumer groups at all.
-    `session_ms`, `heartbeat_ms`, `assignment_ms`: group.consumer.session.timeout.ms,
-    heartbeat.interval.ms, assignment.interval.ms, where the group has no config of its own.
-    `regex_refresh_ms`: group.consumer.regex.refresh.interval.ms. `served`: whether
-    group.coordinator.rebalance.protocols names them.
+    - `assignors`: group.consumer.assignors, by their short names. The first is the default.
+    - `upgrade`: whether group.consumer.migration.policy lets classic groups become consumer groups.
+    - `downgrade`: whether that policy lets consumer groups become classic groups.
+    - `mixed`: whether that policy lets classic members join consumer groups at all.
+    - `session_ms`, `heartbeat_ms`, `assignment_ms`: group.consumer.session.timeout.ms,
+      group.consumer.heartbeat.interval.ms and group.consumer.assignment.interval.ms. A group's
+      configs can override them.
+    - `regex_refresh_ms`: group.consumer.regex.refresh.interval.ms.
+    - `served`: whether group.coordinator.rebalance.protocols includes "consumer".
     """
 
     assignors: tuple[str, ...] = ("uniform", "range")
@@ -44,7 +47,7 @@ class ConsumerGroupSettings:
 
 @dataclass(frozen=True, slots=True)
 class ShareGroupSettings:
-    """The `group.share.*` configs of membership; a group's own configs replace the times (ms)."""
+    """The `group.share.*` settings for membership. A group's configs can override the times (ms)."""
 
     max_size: int = 200
     session_ms: int = 45_000
@@ -68,13 +71,19 @@ class StreamsGroupSettings:
 
 @dataclass(frozen=True, slots=True)
 class GroupSettings:
-    """Kafka's configs, by their names; times in ms.
+    """The settings of classic groups and offsets, and those of the other group types.
 
-    `min_session_ms`, `max_session_ms`: group.min/max.session.timeout.ms. `max_size`:
-    group.max.size. `initial_rebalance_delay_ms`: group.initial.rebalance.delay.ms.
-    `new_member_join_ms`: how long a new member may wait for its first rebalance (fixed in Kafka).
-    `offset_metadata_max_bytes`: offset.metadata.max.bytes. `offsets_retention_ms`:
-    offsets.retention.minutes. `offsets_check_ms`: offsets.retention.check.interval.ms.
+    Times are in ms.
+
+    - `min_session_ms`, `max_session_ms`: group.min.session.timeout.ms and
+      group.max.session.timeout.ms.
+    - `max_size`: group.max.size.
+    - `initial_rebalance_delay_ms`: group.initial.rebalance.delay.ms.
+    - `new_member_join_ms`: how long a new member may wait for its first rebalance. Kafka has no
+      config for it.
+    - `offset_metadata_max_bytes`: offset.metadata.max.bytes.
+    - `offsets_retention_ms`: offsets.retention.minutes.
+    - `offsets_check_ms`: offsets.retention.check.interval.ms.
     """
 
     min_session_ms: int = 6_000

@@ -1,4 +1,9 @@
-"""`GroupShard`: the groups and offsets of one partition of __consumer_offsets, as a state machine."""
+"""`GroupShard`: the groups and offsets of one partition of __consumer_offsets, as a state machine.
+
+The shard passes each request, record and timer to the package for the group's type. Work that would
+block the event loop is done in small steps: restarting sessions after a load, scanning for expired
+offsets, and deleting many offsets.
+"""
 
 from __future__ import annotations
 
@@ -63,24 +68,27 @@ from barnabas.wire.messages.sync_group_request import SyncGroupRequest
 from barnabas.wire.messages.txn_offset_commit_request import TxnOffsetCommitRequest
 
 EXPIRY: Final = "expiry"
-"""The timer of the scan for expired offsets."""
+"""The key of the timer that scans for expired offsets."""
 
 RESTART: Final = "restart"
-"""The timer of the next step of restarting sessions after a load."""
+"""The key of the timer that runs the next step of restarting sessions after a load."""
 
 NEW_NAMES_MAX: Final = 1 << 18
-"""The bytes of new groups in a shard that trigger an early expiry scan."""
+"""An expiry scan starts early if the groups created since the last one exceed this many bytes."""
 GROUP_BYTES: Final = 2_000
 """The estimated memory of a group, without its id."""
 NEW_SHARE: Final = 16
-"""A scan visits all groups and offsets, so an early one waits until new groups are 1/16 of them."""
+"""An early expiry scan also waits until the new groups are 1/16 of all groups and offsets.
+
+The reason is that a scan has to visit all of those.
+"""
 
 FENCE_AGAIN_MS: Final = 500
-"""The delay before fencing is retried after its write failed, as in Kafka."""
+"""The delay before an expired member is removed again after the write failed, as in Kafka."""
 
 
 class GroupShard:
-    """See `core.effects.Shard` for the contract."""
+    """The groups and offsets of one partition. Implements `core.effects.Shard`."""
 
     def __init__(
         self,
@@ -96,11 +104,11 @@ class GroupShard:
         self._counters = counters or GroupCounters()
         self._active = False
         self._bulk: BulkOffsets | None = BulkOffsets(self.state)
-        """None once loading is complete."""
+        """The fast loader of offset records; None once loading is complete."""
         self._expired = ScanPosition()
         """The position of the current expiry scan."""
         self._new_names = 0
-        """The bytes of groups created since the last scan."""
+        """The estimated memory of the groups that were created since the last expiry scan."""
         self._restart: Restart | None = None
         self._deletions = OffsetTombstones(self.state)
 
@@ -109,7 +117,7 @@ class GroupShard:
     def join_group(
         self, context: RequestContext, request: JoinGroupRequest, ticket: Ticket, now: Now
     ) -> Effects:
-        """JoinGroup."""
+        """Handle a JoinGroup, for a classic group or for a classic member of a consumer group."""
         group = self.state.consumer(request.group_id)
         if group is not None and group.members:
             error = check_session(self.state, request)
@@ -122,7 +130,7 @@ class GroupShard:
         return self._count_new_group(request.group_id, effects, now) if is_new else effects
 
     def forget_id(self, given: Given, now: Now) -> Effects:
-        """Invalidate an evicted member id, unless it has been used to join."""
+        """Invalidate a member id that `IssuedMemberIds` evicted, unless it has been used to join."""
         effects = Effects()
         group = self.state.classic(given.group_id)
         if group is not None and given.member_id in group.pending_ids:
@@ -142,21 +150,21 @@ class GroupShard:
         return effects
 
     def sync_group(self, request: SyncGroupRequest, ticket: Ticket, now: Now) -> Effects:
-        """SyncGroup."""
+        """Handle a SyncGroup."""
         group = self.state.consumer(request.group_id)
         if group is not None:
             return classic_members.sync(self.state, group, request, ticket, now)
         return sync_group(self.state, request, ticket, now)
 
     def heartbeat(self, request: HeartbeatRequest, ticket: Ticket, now: Now) -> Effects:
-        """Heartbeat."""
+        """Handle a Heartbeat of the classic protocol."""
         group = self.state.consumer(request.group_id)
         if group is not None:
             return classic_members.heartbeat(group, request, ticket, now)
         return membership.heartbeat(self.state, request, ticket, now)
 
     def leave_group(self, request: LeaveGroupRequest, ticket: Ticket, now: Now) -> Effects:
-        """LeaveGroup, in the form of version 3: a list of members."""
+        """Handle a LeaveGroup. The request must list its members, as it does from version 3."""
         group = self.state.consumer(request.group_id)
         if group is not None:
             return classic_members.leave_group(self.state, group, request, ticket, now)
@@ -171,18 +179,21 @@ class GroupShard:
         ticket: Ticket,
         now: Now,
     ) -> Effects:
-        """ConsumerGroupHeartbeat."""
+        """Handle a ConsumerGroupHeartbeat."""
         is_new = request.group_id not in self.state.groups
         effects = consumer_heartbeat(self.state, context, request, ticket, now)
         return self._count_new_group(request.group_id, effects, now) if is_new else effects
 
     def take_resolutions(self) -> list[Resolution]:
-        """Take the pending regex resolutions. Their results go to `regexes_resolved`."""
+        """Remove and return the queued requests to match regular expressions against topics.
+
+        The caller passes each result to `regexes_resolved`.
+        """
         taken, self.state.resolutions = self.state.resolutions, []
         return taken
 
     def regexes_resolved(self, group_id: str, found: Mapping[str, Resolved], now: Now) -> Effects:
-        """Apply the result of a regex resolution."""
+        """Store the topics that were found to match a group's regular expressions."""
         return regexes_resolved(self.state, group_id, found, now)
 
     # -- offsets ---------------------------------------------------------------------------------
@@ -190,23 +201,26 @@ class GroupShard:
     def commit_offsets(
         self, context: RequestContext, request: OffsetCommitRequest, ticket: Ticket, now: Now
     ) -> Effects:
-        """OffsetCommit."""
+        """Handle an OffsetCommit."""
         return commit.commit_offsets(self.state, context, request, ticket, now)
 
     def commit_in_transaction(
         self, request: TxnOffsetCommitRequest, ticket: Ticket, now: Now, version: int = 5
     ) -> Effects:
-        """TxnOffsetCommit."""
+        """Handle a TxnOffsetCommit."""
         return commit.commit_in_transaction(self.state, request, ticket, now, version)
 
     def fetch_offsets(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool
     ) -> OffsetFetchResponseGroup:
-        """OffsetFetch for one group. The caller delays the response until the log is committed."""
+        """Handle an OffsetFetch for one group.
+
+        The caller must delay the response until the log is committed.
+        """
         return fetch.fetch_offsets(self.state, request, require_stable=require_stable)
 
     def delete_offsets(self, request: OffsetDeleteRequest, ticket: Ticket) -> Effects:
-        """OffsetDelete."""
+        """Handle an OffsetDelete."""
         effects = commit.delete_offsets(self.state, request, ticket)
         self._counters.offset_deletions += tombstones(effects)
         return effects
@@ -214,16 +228,18 @@ class GroupShard:
     # -- administration --------------------------------------------------------------------------
 
     def list_groups(self, states: list[str], types: list[str]) -> list[ListedGroup]:
-        """ListGroups."""
+        """List this shard's groups that match the filters of a ListGroups."""
         return administration.list_groups(self.state, states, types)
 
     def describe(self, group_id: str, version: int) -> DescribedGroup:
-        """DescribeGroups, one group."""
+        """Describe one group for DescribeGroups."""
         return administration.describe(self.state, group_id, version)
 
     def delete_group(self, group_id: str, ticket: Ticket, end_offset: int) -> Effects:
-        """DeleteGroups for one group; `end_offset` is the log's end. A group with many offsets is
-        queued for `continue_deletions`."""
+        """Delete one group for DeleteGroups. `end_offset` is the shard's log end offset.
+
+        A group with many offsets is only queued, and `continue_deletions` deletes it.
+        """
         if self.state.offsets.count_at_most(group_id) > LEFT_AT_ONCE:
             self._deletions.add_group(group_id, ticket, end_offset)
             return Effects()
@@ -232,7 +248,7 @@ class GroupShard:
         return effects
 
     def topics_changed(self, names: Iterable[str], *, created: bool) -> None:
-        """Note created, deleted or grown topics. Groups react on their next heartbeat."""
+        """Note created, deleted or changed topics. Groups react at their next heartbeat."""
         changed = set(names)
         if created:
             self.state.last_new_topics = self.state.topics.version
@@ -246,8 +262,10 @@ class GroupShard:
                 group.topics_changed(changed)
 
     def topics_deleted(self, topics: Iterable[tuple[str, bytes]], end_offset: int) -> None:
-        """Queue the offsets of deleted topics (name, id) for `continue_deletions`. `end_offset` is the log's
-        end."""
+        """Queue the offsets of deleted topics, given as (name, id), for `continue_deletions`.
+
+        `end_offset` is the shard's log end offset.
+        """
         self._deletions.add_topics(topics, end_offset)
 
     @property
@@ -288,11 +306,11 @@ class GroupShard:
                 self._counters.consumer_rebalances += 1
 
     def replay_rows(self, rows: Rows, start: int) -> int:
-        """See `core.effects.BulkShard`."""
+        """Load consecutive offset records in bulk. Returns the index of the first row not loaded."""
         return start if self._bulk is None else self._bulk.take(rows, start)
 
     def replay_commit(self, place: Place, committed: Committed) -> None:
-        """Like `replay`, for a non-transactional commit of an existing group."""
+        """Like `replay`, for the fast path's non-transactional commit of an existing group."""
         self._counters.offset_commits += self._active
         self.state.offsets.put(place, committed)
 
@@ -305,7 +323,7 @@ class GroupShard:
             state.offsets.remove(place)
             return
         if key.group not in state.groups:
-            # A group without members, which only stores offsets.
+            # Create a group without members, which only stores offsets.
             state.groups[key.group] = ClassicGroup(key.group, origin.timestamp)
         committed = committed_by(value, origin.offset)
         self._counters.offset_commits += self._active
@@ -315,8 +333,7 @@ class GroupShard:
             state.offsets.put_pending(origin.producer_id, place, committed)
 
     def _adopt(self, record: GenerationRecord) -> bool:
-        """Apply a generation that an existing group has just written. False if there is no
-        group."""
+        """Apply the generation that a group in memory has just written. False if there is no group."""
         group = self.state.classic(record.group_id)
         if group is not None:
             completing = group.state is ClassicGroupState.COMPLETING
@@ -337,7 +354,7 @@ class GroupShard:
                 del groups[group_id]
             return
         if self._active and group is not None:
-            return  # the record of a new group adds nothing to its state in memory
+            return  # a new group is already in memory, and its record adds nothing
         group = self.state.take_downgraded(record) or group_of(group_id, value)
         group.needs_rebalance = not self._active and group_id == self.state.removed
         self.state.removed = ""
@@ -360,7 +377,7 @@ class GroupShard:
         return effects.merge(self._continue_restart(now))
 
     def _continue_restart(self, now: Now) -> Effects:
-        """Do one step, and schedule the rest for the next loop iteration."""
+        """Restart some sessions, and schedule the rest for the next iteration of the event loop."""
         effects = Effects()
         if self._restart is not None and self._restart.step(effects, now):
             effects.set_timer(RESTART, now.monotonic)
@@ -397,8 +414,10 @@ class GroupShard:
         return effects
 
     def _count_new_group(self, group_id: str, effects: Effects, now: Now) -> Effects:
-        """Count a group that may be new. Many new groups trigger an early expiry scan, because
-        creating them costs a client nothing."""
+        """Count the memory of a group that may have been created, and start an early scan if due.
+
+        Many new groups trigger an early expiry scan, because creating them costs a client nothing.
+        """
         self._new_names += GROUP_BYTES + len(group_id)
         entries = len(self.state.groups) + len(self.state.offsets)
         if self._new_names > max(NEW_NAMES_MAX, entries * GROUP_BYTES // NEW_SHARE):
@@ -410,14 +429,14 @@ class GroupShard:
         effects, further = expire(self.state, now, self._expired)
         self._expired = further or ScanPosition()
         self._counters.offset_expirations += tombstones(effects)
-        # Scan in small steps, so that a million offsets do not block the loop.
+        # Scan in small steps, so that a million offsets do not block the event loop.
         wait = 1 if further else self.state.settings.offsets_check_ms
         effects.set_timer(EXPIRY, now.monotonic + wait)
         effects.refused = lambda _: self._expire_later(now)
         return effects
 
     def _expire_later(self, now: Now) -> Effects:
-        """Writing the tombstones failed, so start over at the next interval."""
+        """Start the scan over after the next interval. Called if writing the tombstones failed."""
         self._expired = ScanPosition()
         return Effects().set_timer(EXPIRY, now.monotonic + self.state.settings.offsets_check_ms)
 

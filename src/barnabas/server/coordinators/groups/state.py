@@ -1,4 +1,4 @@
-"""The state that group decisions share: one shard's groups, offsets and settings."""
+"""`GroupsState`: the groups, offsets and settings of one shard, on which all group code works."""
 
 from __future__ import annotations
 
@@ -20,19 +20,20 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.settings import GroupSettings
 
 AnyGroup: TypeAlias = ClassicGroup | ConsumerGroup | ExtensionGroup
-"""A group of any kind: what offsets and administration need of one."""
+"""A group of any type. All types share the interface that offsets and administration use."""
 
-#: Configs that a group may have for itself.
+#: The group configs with which a consumer group can override the node's settings.
 SESSION_MS: Final = "consumer.session.timeout.ms"
 HEARTBEAT_MS: Final = "consumer.heartbeat.interval.ms"
 ASSIGNMENT_MS: Final = "consumer.assignment.interval.ms"
 
 
 class Resolution(NamedTuple):
-    """A request to match topics against these expressions, which is too slow for a decision.
+    """A request to find the topics that match these regular expressions.
 
-    The result goes to `GroupShard.regexes_resolved`. `context` is that of the member that caused
-    it; only topics that it may describe match.
+    The matching is too slow to do inside the shard, so the coordinator does it and passes the
+    result to `GroupShard.regexes_resolved`. `context` belongs to the member that caused the
+    request. Only topics that this member may describe can match.
     """
 
     group_id: str
@@ -46,11 +47,11 @@ def _no_configs(group_id: str) -> Mapping[str, int]:
 
 
 class GroupsState:
-    """The groups of one partition of __consumer_offsets, by id.
+    """The groups and offsets of one partition of __consumer_offsets.
 
     `settings` may be replaced at any time. `new_id()` returns a unique string. `configs(group id)`
-    returns the group's own numeric configs. `given` and `joining` enforce limits that all shards of
-    a node share.
+    returns the numeric configs that are set for that group. `given` limits the issued member ids,
+    and `joining` limits the memory of joining members. All shards of a node share these two.
     """
 
     def __init__(
@@ -77,27 +78,32 @@ class GroupsState:
         self.last_new_topics = self.topics.version
         """The version of the metadata in which topics were last created."""
         self.resolutions: list[Resolution] = []
-        """Resolutions requested since the last `take_resolutions`."""
+        """The resolutions requested since the last call of `GroupShard.take_resolutions`."""
         self.downgraded: tuple[AnyRecord, ClassicGroup] | None = None
-        """The record of the last downgrade, and the classic group that replaying it installs. It
-        goes unused if the write fails."""
+        """The record that the last downgrade wrote, and the classic group that its replay installs.
+
+        If the write fails, the pair is never used.
+        """
         self.removed = ""
-        """The id of the last deleted consumer group, until a classic group's record is replayed."""
+        """The id of the consumer group that was last deleted; cleared by a classic group's record.
+
+        While loading, a classic group's record with this same id identifies a downgrade.
+        """
         self.resolving: dict[str, None] = {}
-        """Groups whose regular expressions are being looked up."""
+        """The groups whose regular expressions are being matched against topics."""
 
     def classic(self, group_id: str) -> ClassicGroup | None:
-        """The classic group of this id, if it is one."""
+        """The classic group with this id; None if there is no group or it has another type."""
         group = self.groups.get(group_id)
         return group if isinstance(group, ClassicGroup) else None
 
     def consumer(self, group_id: str) -> ConsumerGroup | None:
-        """The consumer group of this id, if it is one."""
+        """The consumer group with this id; None if there is no group or it has another type."""
         group = self.groups.get(group_id)
         return group if isinstance(group, ConsumerGroup) else None
 
     def extension(self, group_id: str) -> ExtensionGroup | None:
-        """The share group or streams group of this id, if it is one."""
+        """The share group or streams group with this id; None if there is neither."""
         group = self.groups.get(group_id)
         return group if isinstance(group, ExtensionGroup) else None
 
@@ -106,13 +112,13 @@ class GroupsState:
         self.weights.note(group_id, self.groups.get(group_id))
 
     def take_downgraded(self, record: AnyRecord) -> ClassicGroup | None:
-        """The group that a decision has just written as `record`."""
+        """Clear `downgraded`, and return its classic group if `record` is that group's record."""
         written, group = self.downgraded or (None, None)
         self.downgraded = None
         return group if written is record else None
 
     def ask(self, group_id: str, regexes: tuple[str, ...], context: RequestContext) -> None:
-        """Request a resolution of these expressions."""
+        """Queue a request to find the topics that match a group's regular expressions."""
         self.resolving[group_id] = None
         self.resolutions.append(Resolution(group_id, regexes, context))
 

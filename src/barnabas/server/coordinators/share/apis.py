@@ -1,4 +1,8 @@
-"""The five APIs of the share coordinator. Their messages have one shape, so one table serves all."""
+"""The five APIs of the share coordinator.
+
+Their messages all have the same structure, so each API is described by a `StateApi`, and the same
+code handles all five.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from barnabas.wire.messages import write_share_group_state_response as write_res
 
 
 class PartitionResult(Protocol):
-    """What the results of all five have in common."""
+    """The fields that the per-partition results of all five APIs have in common."""
 
     partition: int
     error_code: int

@@ -1,7 +1,7 @@
-"""Delivery state as ranges of offsets, and how two versions of it are merged.
+"""A share partition's delivery state as ranges of offsets, and the merging of such ranges.
 
-Where ranges overlap, the higher delivery count wins, then the higher state. That is Kafka's rule. It
-makes a write harmless if it arrives twice or late.
+Where ranges overlap, the one with the higher delivery count wins, and then the one with the higher
+state number. This is Kafka's rule. It makes a write harmless if it arrives twice or late.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from barnabas.wire.share_tags import ATTEMPTS, ERROR, find_numbers
 
 AVAILABLE: Final = 0
 ACQUIRED: Final = 1
-"""Never stored."""
+"""A member is processing the records. This state is never stored."""
 ACKNOWLEDGED: Final = 2
 ARCHIVING: Final = 3
-"""Waits for its dead letter (KIP-1191)."""
+"""The records wait to be written to the dead-letter topic (KIP-1191)."""
 ARCHIVED: Final = 4
 FINISHED: Final = (ACKNOWLEDGED, ARCHIVED)
 
@@ -30,26 +30,29 @@ _ATTEMPTS: Final = Struct(">HBB")
 
 
 class StateRange(NamedTuple):
-    """Consecutive offsets with the same state; `last` is included."""
+    """Consecutive offsets with the same state. The range includes `last`."""
 
     first: int
     last: int
     state: int
     deliveries: int
     due_ms: int = 0
-    """The wall time before which available records are not delivered again; 0 for none."""
+    """The wall time before which available records are not redelivered; 0 for no delay."""
     excused: int = 0
-    """The deliveries that do not count towards the limit, because the record itself did not fail."""
+    """How many deliveries are exempt from the limit, because the record itself did not fail."""
     crashes: int = 0
-    """How many of those ended, in a row, with the loss of a worker that may have run other records."""
+    """How many excused deliveries in a row ended with the loss of the worker.
+
+    Only losses of a worker that may also have been processing other records count here.
+    """
     delay_bits: int = 0
-    """The bit length of a delay that a worker asked for. It bounds the wait if a clock is wrong."""
+    """The bit length of a worker's requested delay. It bounds the wait if a clock is wrong."""
     error: bytes = b""
-    """For the dead letter; see `share_tags.ERROR`."""
+    """The error to put into the dead-letter record, in the format of `share_tags.ERROR`."""
 
 
 class StateBatch(Protocol):
-    """What the `StateBatch` classes of the requests and records have in common."""
+    """The fields that the `StateBatch` classes of all requests and records have in common."""
 
     first_offset: int
     last_offset: int
@@ -62,7 +65,7 @@ B = TypeVar("B", bound=StateBatch)
 
 
 def from_batches(batches: Iterable[StateBatch]) -> list[StateRange]:
-    """The ranges of a request or a record."""
+    """Convert the state batches of a request or a record to ranges."""
     found = []
     for each in batches:
         plain = each.first_offset, each.last_offset, each.delivery_state, each.delivery_count
@@ -77,7 +80,7 @@ def from_batches(batches: Iterable[StateBatch]) -> list[StateRange]:
 
 
 def to_batches(ranges: Iterable[StateRange], make: Callable[[int, int, int, int], B]) -> list[B]:
-    """The ranges for a request or a record. `make` is its `StateBatch` class."""
+    """Convert ranges to the state batches of a request or a record. `make` is its batch class."""
     batches = []
     for each in ranges:
         batch = make(each.first, each.last, each.state, each.deliveries)
@@ -92,9 +95,13 @@ def to_batches(ranges: Iterable[StateRange], make: Callable[[int, int, int, int]
 
 
 def merge(ranges: Iterable[StateRange], start: int) -> list[StateRange]:
-    """Sorted ranges without overlaps, from `start` on. Equal neighbours are joined."""
+    """Merge ranges into a sorted list without overlaps, dropping the offsets below `start`.
+
+    Adjacent ranges with the same state are joined.
+    """
     waiting = sorted((r for r in ranges if r.last >= max(start, r.first)), reverse=True)
-    covering: list[tuple[int, int, int, StateRange]] = []  # a heap, with the winner on top
+    # A heap of the ranges that cover the offset `at`. The range that wins is on top.
+    covering: list[tuple[int, int, int, StateRange]] = []
     merged: list[StateRange] = []
     at = start
     while waiting or covering:

@@ -1,8 +1,34 @@
-"""`ShareShard`: the share partitions of one partition of __share_group_state, as a state machine.
+"""`ShareShard`: the state machine of one partition of __share_group_state.
 
-A share partition has a snapshot record, followed by updates. The topic is not compacted. Instead
-everything before the oldest current snapshot is pruned, and idle partitions get a fresh snapshot so
-that they do not hold that point back.
+A *share partition* is one topic partition as one share group consumes it. Its state (`Stored`) is a
+start offset, below which all records are finished, and the delivery state of the offsets above it
+(`ranges.py`). Five requests act on that state:
+
+| Request      | Effect                                                    | Record             |
+|--------------|-----------------------------------------------------------|--------------------|
+| `initialize` | Creates the state, or resets it to a start offset         | Snapshot           |
+| `read`       | Returns the state, and stores a newer leader epoch        | Snapshot, if newer |
+| `write`      | Merges the leader's changes into the state                | Update or snapshot |
+| `delete`     | Removes the state                                         | Tombstone          |
+| `summary`    | Returns the state without its ranges                      | None               |
+
+`read` and `write` fail until the share partition is initialised. Two epochs fence stale requests:
+
+- The *leader epoch* is that of the topic partition. A new leader reads the state first, and from
+  then on its predecessors can neither read nor write it.
+- The *state epoch* is set by the group coordinator when it initialises or resets the state. A write
+  that is based on the state from before a reset is refused.
+
+In the log, a share partition is a snapshot record followed by update records. A write becomes a new
+snapshot after `updates_per_snapshot` updates, or when memory is short.
+
+The topic is not compacted, because updates share a key and each of them is needed. Instead two
+timers keep it short:
+
+- `PRUNE` deletes the log before the oldest snapshot that is still the latest of its share
+  partition.
+- `REFRESH` writes new snapshots of idle share partitions, so that they do not hold back pruning. It
+  also writes the tombstones for deleted topics.
 """
 
 from __future__ import annotations
@@ -47,18 +73,18 @@ NO_EPOCH: Final = -1
 UNKNOWN_COUNT: Final = -1
 PRUNE: Final = "prune"
 REFRESH: Final = "refresh"
-"""The timer that writes snapshots of idle partitions, and tombstones for deleted topics."""
+"""The key of the timer that snapshots idle share partitions and removes those of deleted topics."""
 REFRESHED_AT_ONCE: Final = 100
 ENTRY_BYTES: Final = 600
 RANGE_BYTES: Final = 220
 FREE_RANGES: Final = 4
 """A share partition may have this many ranges even at the memory limit."""
 UNMERGED_RANGES: Final = 64
-"""Updates are merged when they have added this many ranges, or doubled their number."""
+"""Ranges from updates are merged once they exceed twice the last merged count, plus this many."""
 
 
 class ShareKey(NamedTuple):
-    """A share partition: one topic partition as one group sees it."""
+    """Identifies a share partition: one topic partition as one group consumes it."""
 
     group_id: str
     topic_id: bytes
@@ -78,14 +104,14 @@ class ShardSettings(NamedTuple):
 
 
 class Prune(NamedTuple):
-    """An order: the records below `offset` are redundant."""
+    """An order to delete the shard's log below `offset`, where all records are redundant."""
 
     offset: int
 
 
 @dataclass(slots=True)
 class Stored:
-    """The state of one share partition. `ranges` may overlap; `merged` resolves that."""
+    """The state of one share partition. `ranges` may overlap; `merged()` resolves the overlaps."""
 
     state_epoch: int
     leader_epoch: int
@@ -99,10 +125,10 @@ class Stored:
     merged_count: int = 0
     ranges: list[StateRange] = field(default_factory=list)
     given_up: bytes = b""
-    """The tag `GIVEN_UP`: the latest records that ended without being accepted."""
+    """The encoded tag `share_tags.GIVEN_UP`: the latest records that no worker ever accepted."""
 
     def note_given_up(self, tags: bytes) -> None:
-        """Add the entries among the tags of a write or a record."""
+        """Add the `GIVEN_UP` entries from the tagged fields of a write request or a record."""
         if tags:
             self.given_up = encode_given_up(find_given_up(self.given_up) + find_given_up(tags))
 
@@ -112,11 +138,11 @@ class Stored:
 
 
 class ShareShard:
-    """See `core.effects.Shard` for the contract.
+    """The share partitions of one partition of the topic. Implements `core.effects.Shard`.
 
-    `leader_epoch(topic id, partition)` asks the metadata, and is None if there is no such partition.
-    Each of the five requests is a method that adds records to `effects` and returns the result for
-    one partition, or raises `KafkaError`.
+    `leader_epoch(topic id, partition)` looks up the cluster metadata, and returns None if there is
+    no such partition. Each of the five requests has a method that handles one partition. It adds
+    its records to `effects` and returns the result, or raises `KafkaError`.
     """
 
     def __init__(
@@ -135,7 +161,7 @@ class ShareShard:
     def initialize(
         self, key: ShareKey, part: initialize_request.PartitionData, effects: Effects, now: Now
     ) -> initialize_response.PartitionResult:
-        """Start a share partition, or restart it at another offset."""
+        """Create a share partition's state, or reset it to another start offset."""
         self._check_partition(key)
         old = self.stored.get(key)
         if old is None:
@@ -151,7 +177,8 @@ class ShareShard:
             old, state_epoch=part.state_epoch, start=part.start_offset, complete=complete, ranges=[]
         )
         if part.start_offset != NO_OFFSET:
-            # The offset refers to the log of this epoch, which matters after an unclean election.
+            # Store the current leader epoch, because the start offset refers to the log of that
+            # epoch. This matters after an unclean election.
             current = self._leader_epoch(key.topic_id, key.partition) or 0
             new.leader_epoch = max(old.leader_epoch, current)
         self._changed = True
@@ -161,7 +188,7 @@ class ShareShard:
     def read(
         self, key: ShareKey, part: read_request.PartitionData, effects: Effects, now: Now
     ) -> read_response.PartitionResult:
-        """The whole state. A new leader epoch is stored, which fences earlier leaders."""
+        """Return the full state. A newer leader epoch is stored, which fences earlier leaders."""
         stored = self._initialized(key)
         _fence(stored, part.leader_epoch, NO_EPOCH)
         if part.leader_epoch > stored.leader_epoch:
@@ -177,7 +204,7 @@ class ShareShard:
     def write(
         self, key: ShareKey, part: write_request.PartitionData, effects: Effects, now: Now
     ) -> write_response.PartitionResult:
-        """Merge changes into the state. The start offset never moves back."""
+        """Merge a leader's changes into the state. The start offset never moves back."""
         stored = self._initialized(key)
         _fence(stored, part.leader_epoch, part.state_epoch)
         start = max(stored.start, part.start_offset)
@@ -192,7 +219,8 @@ class ShareShard:
             new.ranges = merge(stored.ranges + ranges, start)
             new.note_given_up(part.unknown_tags)
             if crowded and len(new.ranges) > max(FREE_RANGES, len(stored.ranges)):
-                # Not retriable: the leader must drop this write, or no later one could shrink the state.
+                # The error must not be retriable. The leader has to drop this write, or it could
+                # never send a later one that shrinks the state.
                 self.account.allowance.note_refusal()
                 raise KafkaError(ErrorCode.POLICY_VIOLATION, "The coordinator's memory is full.")
             _write_snapshot(effects, key, new, now)
@@ -206,7 +234,7 @@ class ShareShard:
     def delete(
         self, key: ShareKey, part: object, effects: Effects, now: Now
     ) -> delete_response.PartitionResult:
-        """Forget a share partition."""
+        """Delete a share partition's state."""
         del part, now
         self._check_partition(key)
         if key in self.stored:
@@ -217,7 +245,7 @@ class ShareShard:
     def summary(
         self, key: ShareKey, part: object, effects: Effects, now: Now
     ) -> summary_response.PartitionResult:
-        """The state without its ranges."""
+        """Return the state without its ranges."""
         del part, effects, now
         self._check_partition(key)
         stored = self.stored.get(key) or Stored(0, 0, NO_OFFSET, UNKNOWN_COUNT, 0)
@@ -250,7 +278,10 @@ class ShareShard:
     # -- the log ---------------------------------------------------------------------------------
 
     def replay(self, record: AnyRecord, origin: Origin) -> None:
-        """Apply a record. An update whose snapshot was pruned is covered by a later snapshot."""
+        """Apply a record.
+
+        An update whose snapshot was pruned is ignored, because a later snapshot includes it.
+        """
         assert isinstance(record.key, ShareSnapshotKey | ShareUpdateKey)
         key = ShareKey(record.key.group_id, record.key.topic_id, record.key.partition)
         value, stored = record.value, self.stored.get(key)
@@ -278,10 +309,10 @@ class ShareShard:
         self.account.add(_weight(key, stored) - before)
 
     def replay_marker(self, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
-        """The topic has no transactions."""
+        """Do nothing, because this topic is never part of a transaction."""
 
     def activate(self, now: Now) -> Effects:
-        """Start the periodic work."""
+        """Start counting the shard's memory, and set the timers that prune and refresh."""
         self.account.open()
         self._idle_below, self._changed = self._end, True
         effects = Effects().set_timer(PRUNE, now.monotonic + self._settings.prune_ms)
@@ -296,7 +327,7 @@ class ShareShard:
         return effects.set_timer(PRUNE, now.monotonic + self._settings.prune_ms)
 
     def topics_deleted(self, now: Now) -> Effects:
-        """Have the state of deleted topics removed now."""
+        """Run the refresh immediately, which removes the state of deleted topics."""
         return Effects().set_timer(REFRESH, now.monotonic)
 
     def _refresh(self, now: Now) -> Effects:
@@ -317,7 +348,8 @@ class ShareShard:
         effects.refused = lambda _: Effects().set_timer(REFRESH, later_ms)
         if len(effects.records) == REFRESHED_AT_ONCE:
             return effects.set_timer(REFRESH, now.monotonic + 1)
-        # Snapshots with updates behind them are refreshed next time, even if nothing else happens.
+        # A snapshot that is followed by updates is rewritten by the next refresh, even if no
+        # request arrives until then.
         self._changed = any(
             each.updates and each.snapshot_offset >= self._idle_below
             for each in self.stored.values()
@@ -326,7 +358,7 @@ class ShareShard:
         return effects.set_timer(REFRESH, later_ms)
 
     def unload(self) -> list[Ticket]:
-        """No request waits in the shard."""
+        """Release the shard's memory. No requests wait in a share shard."""
         self.account.close()
         return []
 

@@ -25,11 +25,11 @@ class Filters(NamedTuple):
     states: frozenset[str]
     producer_ids: frozenset[int]
     longer_than_ms: int
-    """Match transactions that started more than this long ago; negative matches all."""
+    """Match only transactions that started more than this long ago. Negative matches all."""
 
 
 def describe(state: TransactionsState, transactional_id: str) -> Described:
-    """One transactional id. Error: TRANSACTIONAL_ID_NOT_FOUND."""
+    """Describe one transactional id. An unknown id gets the error TRANSACTIONAL_ID_NOT_FOUND."""
     transaction = state.transactions.get(transactional_id)
     if transaction is None:
         return Described(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)

@@ -1,7 +1,10 @@
-"""Ending a transaction, by EndTxn, a timeout or a newer producer: prepare, markers, complete.
+"""Ends a transaction, after an EndTxn, a timeout or the start of a newer producer.
+
+First a Prepare record fixes the outcome. Then the markers are written to the partitions, and
+finally a Complete record is written. `transaction.py` explains the states.
 
 Kafka's coordinator has a pending transition while the markers are being written, and returns
-CONCURRENT_TRANSACTIONS during it. Here that period is the two Prepare states.
+CONCURRENT_TRANSACTIONS during it. Here the two Prepare states cover that period.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ COMPLETE_AGAIN_MS: Final = 100
 
 
 class CompleteTimer(NamedTuple):
-    """Retries the write of a Complete record."""
+    """The key of the timer that retries the write of a Complete record."""
 
     done: SendMarkers
 
@@ -85,7 +88,11 @@ def _response(producer_id: int, epoch: int) -> EndTxnResponse:
 
 
 def _check_plain(transaction: Transaction, request: EndTxnRequest) -> ErrorCode | None:
-    """Check an EndTxn before v5. None: end the transaction. NONE: it has already ended this way."""
+    """Check an EndTxn before version 5, which does not bump the epoch.
+
+    Returns None if the transaction is to be ended now. Otherwise returns the code for the response,
+    which is `ErrorCode.NONE` if the transaction has already ended as requested.
+    """
     if transaction.producer_id != request.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if transaction.epoch != request.producer_epoch:
@@ -104,8 +111,12 @@ def _check_ended(transaction: Transaction, request: EndTxnRequest) -> ErrorCode:
 
 
 def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCode | None:
-    """Like `_check_plain`, from EndTxn v5. A retry carries the epoch from before the bump."""
-    if transaction.state in PREPARED:  # first: the producer already has the next epoch or id
+    """Like `_check_plain`, for EndTxn version 5 and later, which bumps the epoch.
+
+    A retry carries the epoch from before the bump.
+    """
+    # Check this first, because the producer already has its next epoch or producer id.
+    if transaction.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
     epoch = request.producer_epoch
     retried_with_new_id = (
@@ -133,7 +144,11 @@ def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCod
 def _outcome(
     state: TransactionsState, transaction: Transaction, now: Now, *, commit: bool, version: int
 ) -> TransactionLogValue:
-    """The Prepare record under transactions of `version`."""
+    """Build the Prepare record for a commit or an abort, under transaction version `version`.
+
+    From `EPOCH_PER_TRANSACTION` on, the record bumps the epoch. If the epoch is exhausted, it also
+    reserves the producer's next id.
+    """
     bumps = version >= EPOCH_PER_TRANSACTION
     fresh = state.new_producer_id() if bumps and transaction.exhausted else NO_PRODUCER_ID
     value = transaction.value(

@@ -41,10 +41,11 @@ def add_partitions(
     ticket: Ticket,
     now: Now,
 ) -> Effects:
-    """Handle an AddPartitionsToTxn. With `verify_only` nothing is added.
+    """Handle an AddPartitionsToTxn. With `verify_only`, only check that the partitions were added.
 
-    The response has one error code for all partitions, or a result for each after a verification.
-    Raises `KafkaError` COORDINATOR_NOT_AVAILABLE if they would exceed a memory limit.
+    A verification responds with a result for each partition. Every other response has one error
+    code for all of them. Raises `KafkaError` COORDINATOR_NOT_AVAILABLE if the partitions would
+    exceed a memory limit.
     """
     transaction = state.transactions.get(request.transactional_id)
     error = _check(transaction, request)
@@ -78,7 +79,7 @@ def _admit(state: TransactionsState, transaction: Transaction, new: set[TopicPar
 def _verified(
     transactional_id: str, wanted: list[TopicPartition], errors: dict[TopicPartition, ErrorCode]
 ) -> AddPartitionsToTxnResult:
-    """A verification result as Kafka builds it: each partition once, and no empty topics."""
+    """Build a verification result as Kafka does, with each partition once and no empty topics."""
     topics: dict[str, dict[int, AddPartitionsToTxnPartitionResult]] = {}
     for topic, part in wanted:
         error = errors.get((topic, part), _NONE)
@@ -94,7 +95,8 @@ def _check(transaction: Transaction | None, request: AddPartitionsToTxnTransacti
     if not request.transactional_id:
         return ErrorCode.INVALID_REQUEST
     if transaction is not None and transaction.state in PREPARED and not request.verify_only:
-        return ErrorCode.CONCURRENT_TRANSACTIONS  # first: the producer may already have the next id
+        # Check this before the producer id, because the producer may already have its next id.
+        return ErrorCode.CONCURRENT_TRANSACTIONS
     if transaction is None or transaction.producer_id != request.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if transaction.epoch != request.producer_epoch:

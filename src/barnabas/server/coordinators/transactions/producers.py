@@ -1,4 +1,8 @@
-"""InitProducerId with a transactional id: a producer id, and an epoch that fences earlier ones."""
+"""Handles InitProducerId with a transactional id.
+
+The producer gets a producer id, and an epoch that fences all earlier producers with that
+transactional id.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,8 @@ def init_producer_id(
         transaction.producer_id = state.new_producer_id()
         # An epoch in the request is ignored for a new transactional id.
         return _begin(state, transaction, request, (transaction.producer_id, 0), ticket, now)
-    if transaction.state in PREPARED:  # first: the producer may already have the next id
+    # Check this before the producer id, because the producer may already have its next id.
+    if transaction.state in PREPARED:
         return Effects().reply(ticket, refuse_init(ErrorCode.CONCURRENT_TRANSACTIONS))
     if not _is_valid_producer(transaction, request):
         return Effects().reply(ticket, refuse_init(ErrorCode.PRODUCER_FENCED))
@@ -82,8 +87,10 @@ def _names_producer(request: InitProducerIdRequest) -> bool:
 
 
 def _is_valid_producer(transaction: Transaction, request: InitProducerIdRequest) -> bool:
-    """Whether the request's producer id, if any, is the current one or its exhausted
-    predecessor."""
+    """Whether the request may act on this transactional id.
+
+    It may if it has no producer id, the current one, or the previous one with an exhausted epoch.
+    """
     return (
         not _names_producer(request)
         or transaction.epoch == NO_EPOCH
@@ -102,8 +109,10 @@ def _bump(
     ticket: Ticket,
     now: Now,
 ) -> Effects:
-    """Bump the epoch, or issue a new producer id if it is exhausted. A retry gets the same
-    epoch."""
+    """Give the producer the next epoch, or a new producer id if the epoch is exhausted.
+
+    A retry gets the same epoch as the original request.
+    """
     producer_id, epoch = transaction.producer_id, transaction.epoch
     requested_epoch = request.producer_epoch if _names_producer(request) else None
     last = NO_EPOCH if requested_epoch is None else epoch
@@ -112,7 +121,8 @@ def _bump(
         if transaction.exhausted:
             given = (state.new_producer_id(), 0)
     elif transaction.exhausted:
-        # As in Kafka 4.3.1, even for a retry. A new instance of the producer succeeds.
+        # Kafka 4.3.1 returns this error too, even for a retry. A new instance of the producer,
+        # which sends no epoch, succeeds.
         return Effects().reply(ticket, refuse_init(ErrorCode.UNKNOWN_SERVER_ERROR))
     elif requested_epoch == transaction.last_epoch:
         given, last = (producer_id, epoch), requested_epoch
@@ -130,7 +140,7 @@ def _begin(
     now: Now,
     last_epoch: int = NO_EPOCH,
 ) -> Effects:
-    """Write that the producer `given` (id, epoch) now owns the transactional id."""
+    """Record `given`, a (producer id, epoch), as the transactional id's producer, and respond."""
     effects = Effects()
     value = transaction.value(TxnState.EMPTY, now.wall)
     value.producer_id, value.producer_epoch = given

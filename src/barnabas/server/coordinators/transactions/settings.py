@@ -7,12 +7,13 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class TransactionSettings:
-    """Kafka's configs, by their names; times in ms.
+    """The settings of the transaction coordinator. Times are in ms.
 
-    `max_timeout_ms`: transaction.max.timeout.ms. `id_expiration_ms`: transactional.id.expiration.ms.
-    `abort_interval_ms`: transaction.abort.timed.out.transaction.cleanup.interval.ms.
-    `expire_interval_ms`: transaction.remove.expired.transaction.cleanup.interval.ms.
-    `two_phase_commit`: transaction.two.phase.commit.enable.
+    - `max_timeout_ms`: transaction.max.timeout.ms.
+    - `id_expiration_ms`: transactional.id.expiration.ms.
+    - `abort_interval_ms`: transaction.abort.timed.out.transaction.cleanup.interval.ms.
+    - `expire_interval_ms`: transaction.remove.expired.transaction.cleanup.interval.ms.
+    - `two_phase_commit`: transaction.two.phase.commit.enable.
     """
 
     max_timeout_ms: int = 900_000

@@ -37,26 +37,27 @@ if TYPE_CHECKING:
     from barnabas.wire.messages.list_transactions_response import TransactionState as Listed
 
 ABORT: Final = "abort"
-"""The timer of the scan for transactions that have timed out."""
+"""The key of the timer that scans for transactions that have timed out."""
 EXPIRE: Final = "expire"
-"""The timer of the scan for unused transactional ids."""
+"""The key of the timer that scans for unused transactional ids."""
 
 ABORTED_AT_ONCE: Final = 100
 """How many timed-out transactions are aborted per millisecond."""
 TOMBSTONES_AT_ONCE: Final = 1_000
-"""The most tombstones that one decision writes."""
+"""The most transactional ids that one step of the expiry scan deletes."""
 
 
 class AbortTimer(NamedTuple):
-    """Aborts a transaction that the scan found timed out."""
+    """The key of a timer that aborts one transaction, which the scan found to have timed out."""
 
     transactional_id: str
 
 
 class TransactionShard:
-    """See `core.effects.Shard` for the contract.
+    """The transactional ids of one partition. Implements `core.effects.Shard`.
 
-    Its orders are `SendMarkers`. The caller reports each completed one with `markers_written`.
+    The shard requests transaction markers by adding `SendMarkers` orders to its effects. The caller
+    must call `markers_written` when it has carried out such an order.
     """
 
     def __init__(
@@ -68,19 +69,19 @@ class TransactionShard:
         self.state = TransactionsState(settings, new_producer_id, version)
 
     def init_producer_id(self, request: InitProducerIdRequest, ticket: Ticket, now: Now) -> Effects:
-        """InitProducerId with a transactional id."""
+        """Handle an InitProducerId with a transactional id."""
         return producers.init_producer_id(self.state, request, ticket, now)
 
     def add_partitions(
         self, request: AddPartitionsToTxnTransaction, client_version: int, ticket: Ticket, now: Now
     ) -> Effects:
-        """AddPartitionsToTxn for one transaction; see `partitions.add_partitions`."""
+        """Handle an AddPartitionsToTxn for one transaction (see `partitions.add_partitions`)."""
         return partitions.add_partitions(self.state, request, client_version, ticket, now)
 
     def end_transaction(
         self, request: EndTxnRequest, client_version: int, ticket: Ticket, now: Now
     ) -> Effects:
-        """EndTxn."""
+        """Handle an EndTxn."""
         return end.end_transaction(self.state, request, client_version, ticket, now)
 
     def markers_written(self, done: SendMarkers, now: Now) -> Effects:
@@ -88,11 +89,11 @@ class TransactionShard:
         return end.complete(self.state, done, now)
 
     def describe(self, transactional_id: str) -> Described:
-        """DescribeTransactions of one transactional id."""
+        """Describe one transactional id for DescribeTransactions."""
         return administration.describe(self.state, transactional_id)
 
     def list_transactions(self, filters: administration.Filters, now: Now) -> list[Listed]:
-        """ListTransactions."""
+        """List this shard's transactional ids that match the filters of a ListTransactions."""
         return administration.list_transactions(self.state, filters, now)
 
     # -- the log ---------------------------------------------------------------------------------
@@ -121,11 +122,14 @@ class TransactionShard:
         self.state.account.add((len(transaction.partitions) - before) * PARTITION_BYTES)
 
     def replay_marker(self, producer_id: int, producer_epoch: int, *, commit: bool) -> None:
-        """No transaction ever covers __transaction_state."""
+        """Do nothing, because __transaction_state is never part of a transaction."""
         del producer_id, producer_epoch, commit
 
     def activate(self, now: Now) -> Effects:
-        """Send the markers of prepared transactions again. Duplicate markers are harmless."""
+        """Start the periodic scans, and send the markers of prepared transactions again.
+
+        Duplicate markers are harmless.
+        """
         self.state.account.open()
         effects = Effects()
         effects.set_timer(ABORT, now.monotonic + self.state.settings.abort_interval_ms)
@@ -144,9 +148,10 @@ class TransactionShard:
         return self._abort(now) if key == ABORT else self._expire(now)
 
     def _abort(self, now: Now) -> Effects:
-        """Find the transactions that have exceeded their timeout.
+        """Find the transactions that have exceeded their timeout, and schedule their aborts.
 
-        Each is aborted in its own decision, so that one failed write does not delay the others.
+        Each abort has a separate timer and write, so that one failed write does not delay the
+        others.
         """
         effects = Effects()
         state, transactions = TxnState.ONGOING, self.state.transactions
@@ -168,7 +173,7 @@ class TransactionShard:
         try:
             return end.abort(self.state, transaction, now)
         except KafkaError:
-            return Effects()  # no producer id is available
+            return Effects()  # the abort needs a new producer id, and none is available yet
 
     def _expire(self, now: Now) -> Effects:
         """Delete transactional ids that have been idle for too long."""

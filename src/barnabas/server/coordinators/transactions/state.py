@@ -1,4 +1,4 @@
-"""The state that transaction decisions share: one shard's transactional ids and settings."""
+"""`TransactionsState`: the transactional ids and settings of one shard."""
 
 from __future__ import annotations
 
@@ -40,11 +40,13 @@ class TransactionsState:
         self.version = version
         self.transactions: dict[str, Transaction] = {}
         self.account = Account()
-        #: Whether these partitions can track one more producer id within their memory limit.
+        #: Called with a producer id and partitions. Returns whether those partitions can track that
+        #: producer within their memory limit.
         self.can_track_producer: Callable[[int, Iterable[TopicPartition]], bool] = (
             lambda _id, _places: True
         )
-        #: The fields that a transactional id's version 0 record lacks, until it is replayed.
+        #: Transactional id -> the fields that its version 0 record cannot hold. They are kept here
+        #: from the write of the record until its replay.
         self.unstored: dict[str, UnstoredFields] = {}
 
     def write(self, effects: Effects, transactional_id: str, value: TransactionLogValue) -> None:

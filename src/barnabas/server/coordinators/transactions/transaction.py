@@ -1,4 +1,42 @@
-"""One transactional id: its producer, and its current or last transaction."""
+"""One transactional id: its producer, and the state machine of its transactions.
+
+`Transaction.state` is one of:
+
+- EMPTY: a producer has initialised the id, and has not started a transaction since.
+- ONGOING: a transaction is open on `partitions`.
+- PREPARE_COMMIT, PREPARE_ABORT: the outcome is decided, and its markers are being written.
+- COMPLETE_COMMIT, COMPLETE_ABORT: all partitions have their markers.
+
+EMPTY and the two COMPLETE states are *idle*. Kafka's DEAD and PREPARE_EPOCH_FENCE are never written
+here. Every transition is a record, and takes effect when the record is replayed:
+
+| From           | Event                                         | To                       |
+|----------------|-----------------------------------------------|--------------------------|
+| unknown, idle  | InitProducerId                                | EMPTY                    |
+| idle, ONGOING  | AddPartitionsToTxn                            | ONGOING                  |
+| ONGOING        | EndTxn                                        | PREPARE_COMMIT or _ABORT |
+| ONGOING        | The timeout passes, or InitProducerId arrives | PREPARE_ABORT            |
+| idle           | EndTxn version 5 or later aborts              | PREPARE_ABORT            |
+| PREPARE_COMMIT | All markers are committed                     | COMPLETE_COMMIT          |
+| PREPARE_ABORT  | All markers are committed                     | COMPLETE_ABORT           |
+| idle           | transactional.id.expiration.ms passes         | deleted                  |
+
+The producer epoch fences old producers: a request with another epoch is refused, unless it is
+recognised as a retry. InitProducerId bumps the epoch, and so does an abort by the coordinator. From
+transaction version 2 (KIP-890), every EndTxn bumps it too, so that a late write cannot become part
+of the next transaction. An epoch of `MAX_EPOCH - 1` is *exhausted*, and the producer then gets a
+new producer id. That leaves `MAX_EPOCH` free to fence it.
+
+Invariants:
+
+- Markers are sent only after the Prepare record is committed. The outcome therefore survives a
+  change of coordinator, and all partitions get the same one.
+- A Prepare state leads only to its Complete state. Requests that would change the transaction
+  meanwhile get CONCURRENT_TRANSACTIONS. After a load, the markers of prepared transactions are sent
+  again, so a transaction ends even if its producer is gone.
+- A periodic scan (`shard.py`) aborts every transaction that outlives its timeout, because an open
+  transaction blocks read_committed consumers. Two-phase commits have no timeout.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +54,12 @@ NO_PRODUCER_ID: Final = -1
 NO_EPOCH: Final = -1
 MAX_EPOCH: Final = 0x7FFF
 UNLIMITED_MS: Final = (1 << 31) - 1
-"""The timeout of a two-phase commit, whose outcome an external coordinator decides (KIP-939)."""
+"""The timeout value that means "never time out".
 
-#: transaction.version from which each transaction has an epoch of its own (KIP-890).
+It is used for two-phase commits, whose outcome an external coordinator decides (KIP-939).
+"""
+
+#: From this transaction.version, ending a transaction bumps the producer's epoch (KIP-890).
 EPOCH_PER_TRANSACTION: Final = 2
 
 
@@ -45,7 +86,7 @@ STATE_NAMES: Final = {
     TxnState.DEAD: "Dead",
     TxnState.PREPARE_EPOCH_FENCE: "PrepareEpochFence",
 }
-"""As ListTransactions and DescribeTransactions write them."""
+"""The names of the states in ListTransactions and DescribeTransactions."""
 
 PREPARED: Final = (TxnState.PREPARE_COMMIT, TxnState.PREPARE_ABORT)
 COMPLETE: Final = (TxnState.COMPLETE_COMMIT, TxnState.COMPLETE_ABORT)
@@ -53,7 +94,7 @@ IDLE_STATES: Final = (TxnState.EMPTY, *COMPLETE)
 
 
 class SendMarkers(NamedTuple):
-    """The order to write transaction markers, issued once a Prepare record is committed."""
+    """A shard's request to write a transaction's markers, once its Prepare record is committed."""
 
     transactional_id: str
     producer_id: int
@@ -72,24 +113,29 @@ class UnstoredFields(NamedTuple):
 
 
 ID_BYTES: Final = 1024
-"""The memory charged for a transactional id. Bytes beyond `ORDINARY_ID_BYTES` count as excess."""
+"""The memory charged for a transactional id.
+
+If the id is longer than `ORDINARY_ID_BYTES`, the rest is charged on top, as excess
+(`core/allowance.py`).
+"""
 ORDINARY_ID_BYTES: Final = 256
 PARTITION_BYTES: Final = 150
 """The memory charged for each partition of an open transaction."""
 
 
 def id_weight(transactional_id: str) -> tuple[int, int]:
-    """(total, excess) that an id takes of its allowance."""
+    """The (total, excess) bytes that a transactional id is charged against the memory limit."""
     excess = max(0, text_bytes(transactional_id) - ORDINARY_ID_BYTES)
     return ID_BYTES + excess, excess
 
 
 class Transaction:
-    """The state of a transactional id. All but `last_epoch` comes from its newest record.
+    """The state of a transactional id. Everything except `last_epoch` comes from its newest record.
 
     `last_epoch` is the epoch before the last bump that the producer itself requested. A retry that
-    still carries it is not fenced. It exists only in memory and is -1 after a load. `next_last_epoch`
-    becomes `last_epoch` when the next record is replayed.
+    still carries this epoch is not fenced. It exists only in memory, and is -1 after a load. A
+    write stages its new value in `next_last_epoch`, which becomes `last_epoch` when the record is
+    replayed.
     """
 
     __slots__ = (
@@ -118,7 +164,7 @@ class Transaction:
         self.next_last_epoch = NO_EPOCH
         self.timeout_ms = 0
         self.state = TxnState.EMPTY
-        #: In the order in which they were added.
+        #: The partitions of the transaction, in the order in which they were added.
         self.partitions: dict[TopicPartition, None] = {}
         self.start_ms = -1
         self.updated_ms = -1
@@ -126,7 +172,7 @@ class Transaction:
 
     @property
     def exhausted(self) -> bool:
-        """Whether the epoch is as high as a producer may have it: a new producer id is due."""
+        """Whether the epoch is the highest that a producer may have, so a bump needs a new id."""
         return is_exhausted(self.epoch)
 
     def adopt(self, value: TransactionLogValue, unstored: UnstoredFields | None = None) -> None:
@@ -162,7 +208,7 @@ class Transaction:
         )
 
     def value(self, state: TxnState, now_ms: int) -> TransactionLogValue:
-        """The next record: in `state`, everything else as it is."""
+        """Build the value of the next record: a copy of the current fields, but in `state`."""
         self.next_last_epoch = self.last_epoch
         return TransactionLogValue(
             producer_id=self.producer_id,
@@ -181,12 +227,12 @@ class Transaction:
 
 
 def is_exhausted(epoch: int) -> bool:
-    """Whether no producer may get a higher epoch; the highest is kept for fencing."""
+    """Whether `epoch` is the highest that a producer may get. `MAX_EPOCH` is kept for fencing."""
     return epoch >= MAX_EPOCH - 1
 
 
 def partitions_of(places: dict[TopicPartition, None]) -> list[PartitionsSchema]:
-    """Partitions by topic, as a record has them."""
+    """Group partitions by topic, in the form that a record stores."""
     topics: dict[str, list[int]] = {}
     for topic, partition in places:
         topics.setdefault(topic, []).append(partition)

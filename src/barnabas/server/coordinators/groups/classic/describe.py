@@ -10,11 +10,11 @@ from barnabas.wire.messages.describe_groups_response import DescribedGroup, Desc
 
 DEAD: Final = "Dead"
 NOT_FOUND_FROM: Final = 6
-"""Earlier versions report an unknown group as Dead (KIP-1043)."""
+"""From this version an unknown group is an error, not just a Dead group (KIP-1043)."""
 
 
 def describe_group(group: ClassicGroup) -> DescribedGroup:
-    """Describe a group. Member metadata is included only while it is stable."""
+    """Describe a group. The members' metadata is included only while the group is stable."""
     stable = group.state is ClassicGroupState.STABLE
     protocol = group.protocol or ""
     members = [

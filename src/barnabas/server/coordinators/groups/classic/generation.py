@@ -1,4 +1,7 @@
-"""The record of a completed generation, encoded and replayed without a message per member."""
+"""The record of a classic group's completed generation.
+
+It is encoded and replayed without building a message object for each member.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,14 @@ VALUE_VERSION: Final = 3
 _VERSION_BYTES: Final = 2
 _COUNT: Final = Struct(">i")
 _TIMES: Final = Struct(">iii")
-"""Rebalance time-out, session time-out, bytes of the subscription."""
+"""A member's rebalance timeout, its session timeout, and the length of its subscription."""
 
 
 class GenerationRecord(ReadyRecord):
-    """The GroupMetadata record of a group's current state, with the leader's assignments. A member
-    that is missing from `assignments` gets an empty one."""
+    """The GroupMetadata record of a group's current state, with the assignments from its leader.
+
+    A member that is missing from `assignments` gets an empty assignment.
+    """
 
     __slots__ = ("_bytes", "assignments", "generation", "group_id", "state_ms")
     version = VALUE_VERSION
@@ -37,16 +42,16 @@ class GenerationRecord(ReadyRecord):
 
     @property
     def key(self) -> GroupMetadataKey:
-        """As a message."""
+        """The record's key as a message."""
         return GroupMetadataKey(self.group_id)
 
     @property
     def value(self) -> GroupMetadataValue:
-        """As a message."""
+        """The record's value as a message, decoded from its bytes."""
         return decode(GroupMetadataValue, VALUE_VERSION, self._bytes, _VERSION_BYTES)
 
     def encode(self) -> tuple[bytes, bytes]:
-        """As bytes."""
+        """The encoded key and value."""
         return encode_key(self.key), self._bytes
 
 

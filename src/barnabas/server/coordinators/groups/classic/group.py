@@ -1,4 +1,46 @@
-"""A classic group: its members, generation and rebalance state."""
+"""A classic group: its members, its generation and its rebalance state machine.
+
+A rebalance has two phases. In the join phase every member sends JoinGroup, and the responses are
+delayed until the phase ends. That starts a new *generation*. In the sync phase the leader, which is
+one of the members, submits the assignment with SyncGroup, and each member fetches its part.
+
+`ClassicGroup.state` is one of:
+
+- EMPTY: the group has no members, but may have committed offsets.
+- PREPARING: the join phase. `ClassicMember.joining` is each member's waiting JoinGroup.
+- COMPLETING: the sync phase. `ClassicMember.syncing` is each member's waiting SyncGroup.
+- STABLE: the generation's assignment is in the log.
+
+The functions in `rebalance.py` make the transitions, except the one to STABLE, which replay makes.
+
+| From       | Event                                                           | To         |
+|------------|-----------------------------------------------------------------|------------|
+| EMPTY      | A member joins                                                  | PREPARING  |
+| PREPARING  | All members have joined, or the join timer expires              | COMPLETING |
+| PREPARING  | The same, but no member is left                                 | EMPTY      |
+| COMPLETING | The record with the leader's assignment is appended             | STABLE     |
+| COMPLETING | That record cannot be written, or exceeds the memory limit      | PREPARING  |
+| COMPLETING | A static member restarts                                        | PREPARING  |
+| STABLE     | The leader rejoins                                              | PREPARING  |
+| both       | A member is added or removed, or rejoins with other protocols   | PREPARING  |
+| both       | The sync timer expires before every member has sent SyncGroup   | PREPARING  |
+
+"Both" means COMPLETING and STABLE. A join phase that starts from EMPTY always waits for its timer,
+so that members that start together cause only one rebalance.
+
+Invariants:
+
+- `generation` increases at the end of every join phase. Heartbeats, SyncGroups and commits of
+  another generation are refused, so a member that has missed a rebalance cannot act on its old
+  assignment.
+- All members support at least one common protocol, so the join phase can always select one.
+- A rebalance in progress exists only in memory. A group that is loaded from the log is therefore
+  STABLE or EMPTY, in the last generation that was written.
+
+Unlike the other types of group, a classic group is changed directly by requests, and not only by
+replay. A change that depends on a write, such as creating the group or replacing a static member,
+is undone by `Effects.refused` if the write fails.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +61,11 @@ from barnabas.server.coordinators.groups.records.group_metadata_key import Group
 from barnabas.wire.errors import ErrorCode
 
 RETAINED_SUBSCRIPTION_BYTES: Final = 4 << 20
-"""Subscriptions larger than this in total are dropped when a member leaves, and count as
-unknown."""
+"""Limits the encoded subscriptions that a group keeps after a member has left.
+
+If the generation's subscriptions are larger than this in total, they are dropped when a member
+leaves. The subscribed topics then count as unknown.
+"""
 
 
 class ClassicGroupState(Enum):
@@ -37,11 +82,11 @@ CLASSIC: Final = "classic"
 
 
 class ClassicGroup:
-    """The state of one group. `members` are in join order.
+    """The state of one classic group. `members` are in the order in which they joined.
 
-    The log holds the last completed generation: protocol, leader, members and assignments.
-    `pending_ids` (issued but unused member ids) and `unsynced` (members of a new generation that
-    have not sent SyncGroup) exist only in memory.
+    The log holds the last completed generation: its protocol, leader, members and assignments. Two
+    collections exist only in memory. `pending_ids` has the member ids that were issued but not yet
+    used to join. `unsynced` has the members of a new generation that have not yet sent SyncGroup.
     """
 
     __slots__ = (
@@ -72,7 +117,7 @@ class ClassicGroup:
         self.group_id = group_id
         self.state = ClassicGroupState.EMPTY
         self.state_ms = now_ms
-        """Wall time of the last change of state; -1 when the log does not say (before Kafka 2.1)."""
+        """The wall time of the last state change; -1 if the record has none (before Kafka 2.1)."""
         self.generation = 0
         self.protocol_type: str | None = None
         self.protocol: str | None = None
@@ -82,13 +127,13 @@ class ClassicGroup:
         self._generation_bytes = 0
         """The size of the generation's subscriptions, which are kept until the next generation."""
         self._waiting: set[str] = set()
-        """Members with a waiting JoinGroup. A set, because every join needs their count."""
+        """The ids of the members with a waiting JoinGroup. Kept because every join counts them."""
         self._supporters: Counter[str] = Counter()
-        """How many members support a protocol."""
+        """Protocol name -> how many members support it."""
         self.static_ids: dict[str, str] = {}
         """Instance id -> member id."""
         self.pending_ids: dict[str, None] = {}
-        """Ids that were issued with MEMBER_ID_REQUIRED."""
+        """Member ids that were issued with MEMBER_ID_REQUIRED and not yet used to join."""
         self._metadata: list[bytes] | None = None
         """The generation's encoded subscriptions, until `subscribed` parses them."""
         self._subscribed: TopicSet | None = None
@@ -96,23 +141,25 @@ class ClassicGroup:
         self.initial = False
         """Whether this is the first rebalance of an empty group, which waits for more members."""
         self.new_member_joined = False
-        """Whether members have joined since that wait was last extended."""
+        """Whether a member has joined since the initial rebalance's wait was last extended."""
         self.remaining_delay_ms = 0
-        """How much longer that wait may be extended."""
+        """How much longer the initial rebalance's wait may still be extended."""
         self.needs_rebalance = False
-        """Whether the group was loaded from a downgrade record (`consumer/downgrade.py`). The
-        partitions of its last consumer-protocol members are unassigned until the next generation.
+        """Whether the group must rebalance after a load, because its last record is a downgrade.
+
+        After a downgrade (`consumer/downgrade.py`), the partitions of the last members that used
+        the consumer protocol stay unassigned until the next generation.
         """
 
     def move_to(self, state: ClassicGroupState, now_ms: int) -> None:
-        """Change the state."""
+        """Change the state, and record the time of the change."""
         self.state = state
         self.state_ms = now_ms
 
     # -- members ---------------------------------------------------------------------------------
 
     def add(self, member: ClassicMember) -> None:
-        """Add a member. The first one is the leader until an election."""
+        """Add a member. The first member to be added is the leader until `elect_leader` runs."""
         if member.instance_id is not None:
             self.static_ids[member.instance_id] = member.member_id
         self.members[member.member_id] = member
@@ -164,7 +211,7 @@ class ClassicGroup:
         return 0
 
     def _withdraw(self, protocols: set[str]) -> None:
-        """Remove one supporter from each protocol, and drop protocols that have none left."""
+        """Decrement each protocol's count of supporting members, and drop counts that reach zero."""
         for name in protocols:
             self._supporters[name] -= 1
             if not self._supporters[name]:
@@ -233,7 +280,7 @@ class ClassicGroup:
         return not self.pending_ids and self.joined == len(self.members)
 
     def supports(self, protocol_type: str, names: list[str]) -> bool:
-        """Whether a member with these protocols may join: all members must share one of them."""
+        """Whether a member with these protocols may join: all current members must support one."""
         if self.state is ClassicGroupState.EMPTY:
             return bool(protocol_type and names)
         return protocol_type == self.protocol_type and any(
@@ -241,7 +288,10 @@ class ClassicGroup:
         )
 
     def select_protocol(self) -> str:
-        """Pick the common protocol that most members prefer. The first one voted for wins a tie."""
+        """Pick the protocol that most members prefer, among those that all members support.
+
+        In a tie, the protocol that received a vote first wins.
+        """
         everybody = len(self.members)
         common = {name for name, count in self._supporters.items() if count == everybody}
         if len(common) == 1:
@@ -250,7 +300,10 @@ class ClassicGroup:
         return votes.most_common(1)[0][0]
 
     def elect_leader(self) -> bool:
-        """Keep the leader if it has rejoined, or pick the first member that has. False if none."""
+        """Keep the leader if it has rejoined, or else make the first rejoined member the leader.
+
+        Returns False if no member has rejoined.
+        """
         leader = self.members.get(self.leader_id or "")
         if leader is None:
             return False
@@ -274,7 +327,7 @@ class ClassicGroup:
         self.note_subscriptions()
 
     def note_subscriptions(self) -> None:
-        """Record the subscriptions of the generation's members."""
+        """Save the subscriptions of the generation's members, for `subscribed` to parse on demand."""
         self._metadata = self._subscribed = None
         if self.protocol_type == CONSUMER:
             protocol = self.protocol or ""
@@ -283,7 +336,7 @@ class ClassicGroup:
 
     @property
     def subscribed(self) -> TopicSet | None:
-        """The subscribed topics; None if this is no consumer group or they are unknown."""
+        """The topics that members subscribe to; None if unknown, or if they are not consumers."""
         if self._metadata is not None:
             self._subscribed = subscribed_topics(set(self._metadata))
             self._metadata = None
@@ -293,34 +346,37 @@ class ClassicGroup:
 
     @property
     def kind(self) -> str:
-        """Its type in ListGroups."""
+        """The group's type in ListGroups."""
         return CLASSIC
 
     @property
     def may_expire(self) -> bool:
-        """Whether the group may be deleted once its offsets expire: not while an id is pending."""
+        """Whether the group may be deleted once its offsets expire.
+
+        It must be empty, and have no pending member id.
+        """
         return self.state is ClassicGroupState.EMPTY and not self.pending_ids
 
     @property
     def check_delete(self) -> ErrorCode:
-        """The error for DeleteGroups, if any."""
+        """The error that DeleteGroups returns for this group; NONE if it may be deleted."""
         return (
             ErrorCode.NONE if self.state is ClassicGroupState.EMPTY else ErrorCode.NON_EMPTY_GROUP
         )
 
     @property
     def offsets_deletable(self) -> bool:
-        """Whether OffsetDelete may touch its offsets at all."""
+        """Whether OffsetDelete is allowed: the group must be empty, or its members consumers."""
         return self.state is ClassicGroupState.EMPTY or self.protocol_type == CONSUMER
 
     def is_subscribed(self, topic: str) -> bool:
-        """Whether a member subscribes to the topic. True if the subscriptions are unknown."""
+        """Whether a member subscribes to the topic. True if the consumers' topics are unknown."""
         if self.subscribed is None:
             return self.protocol_type == CONSUMER
         return topic in self.subscribed
 
     def offset_age_begins(self, commit_ms: int) -> int | None:
-        """The time from which an offset's retention runs; None while it cannot expire."""
+        """The time from which an offset's retention period is counted; None if it cannot expire."""
         if self.protocol_type is None:
             return commit_ms
         if self.state is ClassicGroupState.EMPTY:

@@ -1,4 +1,4 @@
-"""Member ids that were issued recently and not yet used to join (KIP-394)."""
+"""Limits how many member ids can be issued but not yet used to join (KIP-394)."""
 
 from __future__ import annotations
 
@@ -9,18 +9,19 @@ from barnabas.server.coordinators.groups.settings import ISSUED_BYTES_MAX, ISSUE
 
 
 class Given(NamedTuple):
-    """An id that was issued with MEMBER_ID_REQUIRED."""
+    """A member id that was issued with MEMBER_ID_REQUIRED, and the group that it is for."""
 
     group_id: str
     member_id: str
 
 
 class IssuedMemberIds:
-    """A bounded queue that all shards of a node share.
+    """A bounded queue of recently issued member ids, shared by all shards of a node.
 
-    An id is valid until its session ends or newer ids push it out. Normal clients rejoin with
-    theirs at once, so a flood of joins evicts only its own ids. A client that comes too late gets
-    UNKNOWN_MEMBER_ID and joins again. Ids that have been used also stay queued until pushed out.
+    An id is valid until its session ends or newer ids push it out of the queue. A normal client
+    rejoins with its id immediately, so a flood of joins evicts only the flood's ids. A client that
+    rejoins too late gets UNKNOWN_MEMBER_ID and starts its join again. Ids that have been used also
+    stay in the queue until they are pushed out.
     """
 
     def __init__(self, count: int = ISSUED_IDS_MAX, size: int = ISSUED_BYTES_MAX) -> None:
@@ -36,7 +37,7 @@ class IssuedMemberIds:
 
     @property
     def too_many(self) -> bool:
-        """Whether the oldest id must be evicted."""
+        """Whether the queue exceeds its count or size limit, so that the oldest id must be evicted."""
         return len(self._issued) > self._count or self._held > self._size
 
     def take_oldest(self) -> Given:

@@ -1,4 +1,4 @@
-"""JoinGroup for a classic group: admission, and the rebalance that a join starts."""
+"""Handles JoinGroup for a classic group: admits the member and starts a rebalance if needed."""
 
 from __future__ import annotations
 
@@ -89,12 +89,14 @@ def check_session(state: GroupsState, request: JoinGroupRequest) -> ErrorCode:
 def _admit(
     state: GroupsState, group: ClassicGroup, context: RequestContext, request: JoinGroupRequest
 ) -> None:
+    """Raise `KafkaError` if a new member, or a member's new protocols, exceed the memory limit."""
     member_id, instance_id = request.member_id, request.group_instance_id
     if not member_id and instance_id is not None:
         member_id = group.static_ids.get(instance_id, "")
     member, protocols = group.members.get(member_id), _protocols(request)
     if member is None:
-        # A new id will start with the instance id or the client id.
+        # A new member's id does not exist yet. It will start with the instance id or the client id,
+        # so estimate its size from those.
         member_id = member_id or instance_id or context.client_id
         ids = ids_bytes(member_id, instance_id, context.client_id, request.protocol_type)
         state.weights.admit(group, 1, ids + protocols_bytes(protocols))
@@ -110,7 +112,7 @@ def _undo_creation(
     ticket: Ticket,
     error: ErrorCode,
 ) -> Effects:
-    """Roll back a new group whose record was not written, and restore `former`."""
+    """Roll back a new group whose record was not written, and restore the group it replaced."""
     state.groups.pop(group.group_id, None)
     for member in group.members.values():
         member.settle()
@@ -183,14 +185,15 @@ def _add(
     group.add(member)
     state.joining.add(group.group_id, member, context.connected)
     group.new_member_joined = group.new_member_joined or group.initial
-    # Longer than a session: it cannot heartbeat before its first generation.
+    # This timeout replaces the session timeout, because a new member cannot send heartbeats before
+    # its first generation.
     at = now.monotonic + state.settings.new_member_join_ms
     effects.set_timer(SessionTimer(group.group_id, member_id), at)
     rebalance_or_complete(state, group, effects, now)
 
 
 def rebalance_timeout(request: JoinGroupRequest, context: RequestContext) -> int:
-    """In ms; version 0 has none, and its session time-out serves as one (KIP-62)."""
+    """The member's rebalance timeout in ms. Version 0 has none and uses the session's (KIP-62)."""
     return request.rebalance_timeout_ms if context.api_version >= 1 else request.session_timeout_ms
 
 
@@ -203,7 +206,7 @@ def _update(
     ticket: Ticket,
     effects: Effects,
 ) -> None:
-    if member.joining is not None:  # a retry: complete the earlier request first
+    if member.joining is not None:  # a retry: fail the earlier request, which this one replaces
         effects.reply(member.joining, refuse_join(ErrorCode.REBALANCE_IN_PROGRESS))
     group.set_protocols(member, _protocols(request))
     state.joining.add(group.group_id, member, context.connected)
@@ -274,7 +277,8 @@ def _replace_static(
             skip = group.leader_id == member_id
             response = join_response(group, member_id, skip=skip)
         else:
-            # Name the former leader, even if that was this member, so that it does not reassign.
+            # This version has no flag to skip the assignment. Report the previous leader id, even
+            # if it was this member's old id, so that the member does not act as the leader.
             response = join_response(group, member_id, leader=former_leader)
         effects.reply(ticket, response)
         effects.refused = lambda error: _undo_replacement(

@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 #: The estimated memory of a member, and of each of its protocols.
 MEMBER_BYTES: Final = 2_000
 PROTOCOL_BYTES: Final = 250
-#: A connected member up to this size is never evicted: its connection may cost more.
+#: A member up to this size is never evicted while its client is connected. The connection itself
+#: may take more memory than the member.
 SMALL_MEMBER_BYTES: Final = 16 * 1024
-#: How many members are examined to find one to evict.
+#: The most members that are examined to find one to evict.
 EVICTION_CANDIDATES: Final = 50
 
 
@@ -27,12 +28,12 @@ class _Joining(NamedTuple):
 
 
 class JoiningMembers:
-    """The joining members of all shards of a node.
+    """Tracks the memory of members between JoinGroup and SyncGroup, across all shards of a node.
 
-    A client may join with large metadata and disconnect. Its member then stays for five minutes, or
-    for a session of up to half an hour. Over the limit, the oldest disconnected member is evicted,
-    or else the oldest large one. Normal groups stay far below the limit, because the metadata of
-    all their members must fit in one record.
+    A client may join with large metadata and disconnect. Its member then stays in the group for
+    five minutes, or for a session of up to half an hour. When the limit is exceeded, the oldest
+    disconnected member is evicted, or else the oldest large member. Normal groups stay far below
+    the limit, because the metadata of all their members must fit in one record.
     """
 
     def __init__(self, size: int = JOINING_BYTES_MAX) -> None:
@@ -41,7 +42,7 @@ class JoiningMembers:
         self._held = 0
 
     def add(self, group_id: str, member: ClassicMember, connected: Callable[[], bool]) -> None:
-        """Track a member that joins or rejoins. `connected()` says whether its client still is."""
+        """Track a member that joins or rejoins. `connected()` says whether its client is connected."""
         member.settle()
         size = MEMBER_BYTES + sum(
             PROTOCOL_BYTES + len(name) + len(metadata) for name, metadata in member.protocols
@@ -62,7 +63,10 @@ class JoiningMembers:
         return self._held
 
     def evict_one(self) -> tuple[str, ClassicMember] | None:
-        """If over the limit, evict one member. The caller must also remove it from its group."""
+        """If the limit is exceeded, pick a member to evict and return it with its group id.
+
+        The member is not tracked any more. The caller must remove it from its group.
+        """
         if self._held <= self._size:
             return None
         large: ClassicMember | None = None

@@ -25,11 +25,13 @@ class Protocol(NamedTuple):
 
 
 class ClassicMember:
-    """A group member. It is static if it has an `instance_id` (KIP-345).
+    """A member of a classic group. It is static if it has an `instance_id` (KIP-345).
 
-    `protocols` are in order of preference. The following exist only in memory. `joining` and
-    `syncing` are its waiting requests. `is_new` is true until its first rebalance completes.
-    `tracker` tracks its memory between JoinGroup and SyncGroup.
+    `protocols` are in the member's order of preference. These fields exist only in memory:
+
+    - `joining` and `syncing` are the member's waiting JoinGroup and SyncGroup requests.
+    - `is_new` is true until its first join phase ends.
+    - `tracker` counts its memory between JoinGroup and SyncGroup.
     """
 
     __slots__ = (
@@ -98,7 +100,7 @@ class ClassicMember:
             self._waiting = None
 
     def settle(self) -> None:
-        """Stop counting as a joining member, after SyncGroup or removal."""
+        """Remove the member from its memory `tracker`, after its SyncGroup or its removal."""
         if self.tracker is not None:
             self.tracker.remove(self)
             self.tracker = None
@@ -113,8 +115,7 @@ class ClassicMember:
 
     @property
     def identity(self) -> bytes:
-        """The encoded start of its entry in group records: member, instance and client id, and
-        host."""
+        """The member id, instance id, client id and host, encoded as in the group's record."""
         if not self._identity:
             texts = (self.member_id, self.instance_id, self.client_id, self.client_host)
             self._identity = b"".join(map(_text, texts))
@@ -122,30 +123,32 @@ class ClassicMember:
 
     @property
     def client_bytes(self) -> int:
-        """The estimated memory of its ids, protocols and assignment."""
+        """The estimated memory of the member's ids, protocols and assignment."""
         ids = ids_bytes(self.member_id, self.instance_id, self.client_id)
         return ids + protocols_bytes(self.protocols) + len(self.assignment)
 
     @property
     def protocol_names(self) -> set[str]:
-        """The protocols that it supports."""
+        """The names of the protocols that the member supports."""
         return {each.name for each in self.protocols}
 
     def metadata(self, protocol: str) -> bytes:
-        """The member's metadata for `protocol`; empty if it does not support it."""
+        """The member's metadata for `protocol`; empty if the member does not support that protocol."""
         for each in self.protocols:
             if each.name == protocol:
                 return each.metadata
         return b""
 
     def vote(self, candidates: set[str]) -> str:
-        """The member's preferred candidate. Every member supports every candidate."""
+        """The protocol that the member prefers among `candidates`, all of which it must support."""
         return next(each.name for each in self.protocols if each.name in candidates)
 
     @property
     def waits(self) -> bool:
-        """Whether a waiting request keeps the member alive. This does not apply to a new member,
-        whose disconnect would otherwise go unnoticed."""
+        """Whether the member has a waiting request, which keeps its session from expiring.
+
+        This is false for a new member, whose disconnect would otherwise go unnoticed.
+        """
         return not self.is_new and (self.joining is not None or self.syncing is not None)
 
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 def heartbeat(state: GroupsState, request: HeartbeatRequest, ticket: Ticket, now: Now) -> Effects:
-    """Restart a member's session, and report a rebalance in progress."""
+    """Handle a Heartbeat: restart the member's session, and report a rebalance in progress."""
     effects = Effects()
     group = state.classic(request.group_id)
     error = ErrorCode.UNKNOWN_MEMBER_ID
@@ -43,7 +43,7 @@ def heartbeat(state: GroupsState, request: HeartbeatRequest, ticket: Ticket, now
 def leave_group(
     state: GroupsState, request: LeaveGroupRequest, ticket: Ticket, now: Now
 ) -> Effects:
-    """Remove members. An administrator may name static members by instance id alone."""
+    """Handle a LeaveGroup. An administrator may name static members by instance id alone."""
     effects = Effects()
     group = state.classic(request.group_id)
     if group is None:
@@ -85,7 +85,7 @@ def session_expired(
             return
         group.remove(member_id)
     elif member.waits:
-        return  # the response restarts its session
+        return  # the response to its waiting request will restart the session
     else:
         remove_member(group, member, effects)
         if group.state in (ClassicGroupState.STABLE, ClassicGroupState.COMPLETING):

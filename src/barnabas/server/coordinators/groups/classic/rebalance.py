@@ -1,4 +1,8 @@
-"""The rebalance of a classic group, from its trigger to the new generation."""
+"""The rebalance of a classic group, from its trigger to the new generation.
+
+`prepare` starts the join phase and `complete` ends it. `group.py` describes the states. An
+*initial* rebalance is the first one of an empty group, which waits a while for more members.
+"""
 
 from __future__ import annotations
 
@@ -39,10 +43,11 @@ def restart_session(effects: Effects, group: ClassicGroup, member: ClassicMember
 def join_response(
     group: ClassicGroup, member_id: str, *, leader: str | None = None, skip: bool = False
 ) -> JoinGroupResponse:
-    """A member's JoinGroup response for the current generation. The leader's has all metadata.
+    """Build a member's JoinGroup response for the current generation.
 
-    `leader` overrides the leader's id, and then no metadata is included. `skip` tells the leader
-    not to compute an assignment (KIP-814).
+    Only the leader's response lists the members and their metadata. `leader` overrides the leader's
+    id, and then no members are listed. `skip` tells the leader not to compute an assignment
+    (KIP-814).
     """
     members = []
     if leader is None and group.leader_id == member_id:
@@ -64,7 +69,7 @@ def join_response(
 def rebalance_or_complete(
     state: GroupsState, group: ClassicGroup, effects: Effects, now: Now
 ) -> None:
-    """After a membership change, start a rebalance, or complete the current one if all joined."""
+    """After a join, start a rebalance, or end the current join phase if all members have joined."""
     if group.state is not ClassicGroupState.PREPARING:
         prepare(state, group, effects, now)
     else:

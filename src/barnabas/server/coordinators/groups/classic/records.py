@@ -15,7 +15,7 @@ from barnabas.server.coordinators.groups.records.group_metadata_value import Gro
 def write_generation(
     effects: Effects, group: ClassicGroup, assignments: Mapping[str, bytes]
 ) -> None:
-    """Write the generation. A member that is missing from `assignments` gets an empty one."""
+    """Write the group's generation. Members missing from `assignments` get an empty assignment."""
     effects.records.append(GenerationRecord(group, assignments))
 
 
@@ -26,7 +26,7 @@ def write_new_group(effects: Effects, group: ClassicGroup) -> None:
 
 
 def group_of(group_id: str, value: GroupMetadataValue) -> ClassicGroup:
-    """The group that a record holds: stable, or empty without members."""
+    """Build a group from its record. It is stable if it has members, and empty otherwise."""
     group = ClassicGroup(group_id, value.current_state_timestamp)
     group.protocol_type = value.protocol_type or None
     group.generation = value.generation
@@ -53,7 +53,10 @@ def group_of(group_id: str, value: GroupMetadataValue) -> ClassicGroup:
 
 
 def adopt_generation(group: ClassicGroup, record: GenerationRecord) -> None:
-    """Apply the assignments of a record that this live group has just written."""
+    """Apply the record that a group in memory has just written: store the members' assignments.
+
+    If the record completes the current generation, the group becomes stable.
+    """
     for member_id, assignment in record.assignments.items():
         member = group.members.get(member_id)
         if member is not None:

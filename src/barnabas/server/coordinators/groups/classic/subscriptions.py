@@ -21,9 +21,10 @@ _VERSION: Final = Struct(">h")
 
 
 class TopicSet:
-    """Topic names as 8-byte hashes. A set of strings would take 20 times the bytes on the wire.
+    """A set of topic names, stored as 8-byte hashes.
 
-    A collision would only keep an offset from being deleted.
+    A set of strings would take 20 times as much memory as the names take on the wire. A hash
+    collision would only keep an offset from being deleted.
     """
 
     __slots__ = ("_hashes",)
@@ -43,7 +44,7 @@ class TopicSet:
 def subscribed_topics(metadata: Iterable[bytes]) -> TopicSet | None:
     """The topics that any member subscribes to; None if a subscription cannot be parsed.
 
-    Only the fields of version 0 are read, with which all versions begin.
+    Only the fields of version 0 are read, because every later version begins with them.
     """
     topics: set[str] = set()
     for each in metadata:

@@ -39,7 +39,7 @@ def sync_group(state: GroupsState, request: SyncGroupRequest, ticket: Ticket, no
         effects.cancel_timer(SyncTimer(group.group_id))
     if group.state is ClassicGroupState.STABLE:
         return effects.reply(ticket, _assigned(group, member.assignment))
-    if member.syncing is not None:  # a retry: complete the earlier request first
+    if member.syncing is not None:  # a retry: fail the earlier request, which this one replaces
         effects.reply(member.syncing, refuse_sync(ErrorCode.REBALANCE_IN_PROGRESS))
     member.syncing = ticket
     if group.leader_id == member.member_id:
@@ -88,7 +88,7 @@ def _assign(
         restart_session(effects, group, member, now)
 
     def refused(error: ErrorCode) -> Effects:
-        """The write failed (too large, or too few replicas), so rebalance again."""
+        """Rebalance again, because the record was too large or too few replicas were in sync."""
         after = Effects()
         for member, waiter in waiting:
             member.syncing = waiter

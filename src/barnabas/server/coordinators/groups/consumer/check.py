@@ -1,4 +1,4 @@
-"""Validation of a ConsumerGroupHeartbeat that does not depend on the group's state."""
+"""The checks of a ConsumerGroupHeartbeat that do not depend on the group's state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Members of a consumer group that still speak the classic protocol (KIP-848, online migration)."""
+"""Members of a consumer group that still use the classic protocol (KIP-848's online migration).
+
+The coordinator reconciles such a member like any other, but through the classic requests. Heartbeat
+asks the member to rejoin, JoinGroup takes one step of its reconciliation, and SyncGroup returns its
+assignment. The member's generation is its member epoch. No member is the leader, because the
+coordinator computes the assignment.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +65,7 @@ def join(
     ticket: Ticket,
     now: Now,
 ) -> Effects:
-    """JoinGroup to a consumer group that has members."""
+    """Handle a JoinGroup for a consumer group that has members."""
     try:
         return _join(state, group, context, request, ticket, now)
     except KafkaError as error:
@@ -108,7 +114,8 @@ def _join(
     else:
         _await_sync(effects, group, new, now)
     response = JoinGroupResponse(
-        # As in Kafka, a stale generation: the member's SyncGroup then makes it rejoin.
+        # If the downgraded group must rebalance, return a stale generation, as Kafka does. The
+        # member's SyncGroup then fails, and it rejoins.
         generation_id=target.epoch if rebalance else new.epoch,
         protocol_type=CONSUMER,
         protocol_name=request.protocols[0].name,
@@ -120,7 +127,10 @@ def _join(
 
 
 def _replaces_last(state: GroupsState, group: ConsumerGroup, former: ConsumerMember) -> bool:
-    """Whether replacing this static member leaves only classic members."""
+    """Whether the group is downgraded when a classic member replaces the static member `former`.
+
+    That requires `former` to be the last member that uses the consumer protocol.
+    """
     return former.classic is None and may_downgrade(state, group, [former], joining=1)
 
 
@@ -198,7 +208,7 @@ def _await_sync(effects: Effects, group: ConsumerGroup, member: ConsumerMember, 
 def sync(
     state: GroupsState, group: ConsumerGroup, request: SyncGroupRequest, ticket: Ticket, now: Now
 ) -> Effects:
-    """SyncGroup: a classic member asks for its assignment."""
+    """Handle a SyncGroup: return the classic member's assignment, or ask it to rejoin."""
     effects = Effects()
     try:
         member, classic = _classic_member(
@@ -280,7 +290,7 @@ def _await_join(effects: Effects, group: ConsumerGroup, member: ConsumerMember, 
 def leave_group(
     state: GroupsState, group: ConsumerGroup, request: LeaveGroupRequest, ticket: Ticket, now: Now
 ) -> Effects:
-    """LeaveGroup of members of either protocol."""
+    """Handle a LeaveGroup, which may name members of either protocol."""
     effects = Effects()
     leaving: list[ConsumerMember] = []
     results = []
@@ -296,7 +306,7 @@ def leave_group(
 
 
 def _leaving(group: ConsumerGroup, identity: MemberIdentity) -> ConsumerMember:
-    """An administrator names a static member by its instance alone."""
+    """Find a member that LeaveGroup names. An administrator may give only its instance id."""
     instance_id = identity.group_instance_id
     if instance_id is not None and not identity.member_id:
         member = group.static_member(instance_id)

@@ -9,7 +9,7 @@ from barnabas.server.coordinators.groups.consumer.group import ConsumerGroup
 from barnabas.wire.errors import ErrorCode
 
 MEMBER_EPOCHS_FROM: Final = 9
-"""The first version of OffsetCommit and OffsetFetch that knows member epochs."""
+"""The first version of OffsetCommit and OffsetFetch that supports member epochs."""
 
 
 def check_commit(
@@ -22,10 +22,11 @@ def check_commit(
     version: int,
     transactional: bool,
 ) -> ErrorCode:
-    """Check that a member may commit for these partitions (topic id, index) in this epoch.
+    """Check that a member may commit offsets for these partitions with this epoch.
 
-    An earlier epoch is accepted for partitions that the member has held since then. The topic id is
-    None for a topic that does not exist.
+    Each partition is (topic id, index), with a topic id of None if the topic does not exist. An
+    epoch older than the member's is accepted if the member has held all the partitions since that
+    epoch.
     """
     if epoch < 0 and not group.members:
         return ErrorCode.NONE

@@ -23,7 +23,10 @@ CONSUMER_MEMBER: Final = 1
 
 
 def outline(state: GroupsState, group_id: str) -> tuple[DescribedGroup, Iterable[Member]]:
-    """Describe a group without its members, and return a lazy description of the current ones."""
+    """Return a group's description without members, and an iterator that describes its members.
+
+    The iterator is lazy, but describes the members as they were at the time of this call.
+    """
     group = state.consumer(group_id)
     if group is None:
         known = group_id in state.groups
@@ -49,7 +52,7 @@ def outline(state: GroupsState, group_id: str) -> tuple[DescribedGroup, Iterable
 
 
 def refuse_describe(group_id: str, error: ErrorCode, text: str | None = None) -> DescribedGroup:
-    """The description of a group that has an error."""
+    """The result for a group that cannot be described because of `error`."""
     return DescribedGroup(error_code=error, error_message=text, group_id=group_id)
 
 

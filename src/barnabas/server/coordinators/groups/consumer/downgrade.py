@@ -1,4 +1,4 @@
-"""A consumer group becomes a classic one when only classic members are left (KIP-848, online)."""
+"""Online downgrade of a consumer group that has only classic members left (KIP-848)."""
 
 from __future__ import annotations
 
@@ -51,15 +51,17 @@ def downgrade(
     joining: ConsumerMember | None = None,
     rebalance: bool = True,
 ) -> None:
-    """Write the group as a classic group whose completed generation is the current epoch.
+    """Replace the consumer group with a classic group whose generation is the current group epoch.
 
-    `joining` is the classic member that replaces the leaving static member and takes its
-    assignment; its records are already in `effects`.
+    `joining` is a classic member that replaces the leaving static member and takes over its
+    assignment. Its records are already in `effects`.
 
-    With `rebalance`, the members must rejoin. Until then they are assigned all that they may still
-    use, so that another upgrade cannot give it to others. Without it they get their targets.
+    With `rebalance`, the members must rejoin. Until they do, each is assigned every partition that
+    it may still be using, so that another upgrade cannot give those partitions to other members.
+    Without `rebalance`, each member is assigned its target.
 
-    Memory keeps all protocols of each member; the record has only the selected one.
+    The group in memory keeps all protocols of each member. Its record has only the selected
+    protocol.
     """
     gone = {member.member_id for member in leaving}
     places = {

@@ -1,4 +1,4 @@
-"""The classic consumer protocol's embedded subscriptions and assignments."""
+"""Reads and writes the subscriptions and assignments that classic consumers send as opaque bytes."""
 
 from __future__ import annotations
 
@@ -42,19 +42,19 @@ def _read(kind: type[M], data: bytes) -> M:
 
 
 def read_subscription(data: bytes) -> ConsumerProtocolSubscription:
-    """What a member subscribes to, and owns. Raises `ProtocolError`."""
+    """Decode a member's subscription and the partitions that it owns. Raises `ProtocolError`."""
     return _read(ConsumerProtocolSubscription, data)
 
 
 def read_assignment(data: bytes) -> ConsumerProtocolAssignment:
-    """What a member was assigned. Raises `ProtocolError`."""
+    """Decode a member's assignment. Raises `ProtocolError`."""
     return _read(ConsumerProtocolAssignment, data)
 
 
 def write_assignment(
     topics: Topics, partitions: Mapping[bytes, Iterable[int]], version: int
 ) -> bytes:
-    """An assignment as a classic member reads it; topics that are gone are left out."""
+    """Encode an assignment for a classic member. Deleted topics are left out."""
     named = []
     for topic_id, numbers in partitions.items():
         topic = topics.by_id(topic_id)

@@ -1,4 +1,42 @@
-"""A consumer group: its members, the target assignment, and the owner of each partition."""
+"""A consumer group (KIP-848): its members, its target assignment and the partitions they hold.
+
+The coordinator computes a *target assignment* for the group. Each member then moves towards its
+part of the target independently, through its heartbeats, while the others keep consuming. This is
+called *reconciliation*. Three epochs track the progress:
+
+- The group epoch (`ConsumerGroup.epoch`) increases whenever the assignor's input changes: a member
+  subscribes or is removed, a subscription or the preferred assignor changes, or the subscribed
+  topics change. `metadata_hash` detects changes to the topics (`topics.py`).
+- The assignment epoch (`assignment_epoch`) is the group epoch for which `targets` was computed. A
+  heartbeat that finds it behind runs the assignor, at most once per assignment interval
+  (`target_computation.py`).
+- A member's epoch (`ConsumerMember.epoch`) is the assignment epoch that the member has reached. It
+  advances once the member has given up the partitions that are not in its target (`reconcile.py`).
+
+The group's state is not stored, but derived from the epochs:
+
+| State       | Condition                                                             |
+|-------------|-----------------------------------------------------------------------|
+| EMPTY       | The group has no members                                              |
+| ASSIGNING   | The group epoch is ahead of the assignment epoch                      |
+| RECONCILING | The target is current, but some member has not reached its part of it |
+| STABLE      | Every member has reached its target                                   |
+
+A member *holds* a partition while the partition is assigned to it, or while it has yet to confirm
+the partition's revocation. To *fence* a member is to remove it from the group, which happens when
+it leaves or misses a deadline (`leaving.py`).
+
+Invariants:
+
+- A member gets a partition only when no other member holds it. So two members of the group never
+  consume the same partition at the same time.
+- A heartbeat with the wrong member epoch gets FENCED_MEMBER_EPOCH, and the member must drop its
+  partitions and rejoin. The previous epoch is tolerated, because a response may have been lost.
+- Requests only write records, and `replay.py` applies them. A failed write therefore needs no
+  rollback, and a new coordinator continues the reconciliation where it stopped. This is also why
+  code that handles a request passes a member's `old` and `new` versions around: the group does not
+  yet contain the change.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +66,11 @@ FIRST_EPOCH: Final = 1
 """The initial epoch of a group and of its assignment."""
 NO_PARTITIONS: Final[Partitions] = {}
 
-#: The memory of a subscribed topic name, without its characters.
+#: The estimated memory of a subscribed topic name, not counting its characters.
 NAME_BYTES: Final = 200
-#: The memory of a target partition, of a held partition, or of a topic that a regex matches.
+#: The estimated memory of one target partition, held partition, or topic that a regex matches.
 ENTRY_BYTES: Final = 80
-#: The memory of a topic in which the group holds partitions.
+#: The estimated memory of each topic in which the group's members hold partitions.
 TOPIC_BYTES: Final = 800
 
 #: How long the metadata hash stays valid if no topic changes: 24 days, as in Kafka.
@@ -49,7 +87,11 @@ class GroupState(Enum):
 
 
 class Resolved(NamedTuple):
-    """The topics that match a regular expression, as of a version of the metadata and a wall time."""
+    """The topics that match a regular expression.
+
+    `version` is the version of the cluster metadata that was searched, and `at_ms` is the wall time
+    of the search.
+    """
 
     topics: frozenset[str]
     version: int
@@ -57,15 +99,22 @@ class Resolved(NamedTuple):
 
 
 class ConsumerGroup:
-    """The state of one group. Only replay changes its durable state.
+    """The state of one consumer group. Only replay changes its durable state.
 
-    `subscribers` counts the members per subscription (equal subscriptions share one set of names).
-    `names` counts the members that subscribe to a topic by name, `by_regex` the regular expressions
-    that match a topic, and `regexes` the members per regular expression.
+    These counters are derived from the members:
 
-    Two things exist only in memory. The metadata hash need not be computed before `refresh_at`
-    (wall ms), unless the epoch falls below `refresh_epoch`. `joins_awaited` has the classic members
-    that were asked to rejoin.
+    - `subscribers`: how many members have each subscription. Members with equal subscriptions share
+      one set of names.
+    - `names`: how many members subscribe to each topic by name.
+    - `by_regex`: how many regular expressions match each topic.
+    - `regexes`: how many members use each regular expression.
+
+    These fields exist only in memory:
+
+    - `refresh_at` (wall ms) is when the metadata hash must be computed again. It must be computed
+      earlier if the group epoch is below `refresh_epoch`, which means that the write of that epoch
+      failed.
+    - `joins_awaited` has the classic members that were asked to rejoin.
     """
 
     __slots__ = (
@@ -102,7 +151,7 @@ class ConsumerGroup:
         self.metadata_hash = 0
         self.assignment_epoch = FIRST_EPOCH
         self.assignment_ms = 0
-        """Wall time of the last assignment; 0 when unknown."""
+        """The wall time at which the target assignment was last computed; 0 if unknown."""
         self.members: dict[str, ConsumerMember] = {}
         self.static_ids: dict[str, str] = {}
         """Instance id -> member id."""
@@ -111,22 +160,22 @@ class ConsumerGroup:
         """Topic id -> partition -> epoch of the member that holds it."""
         self.subscribers: Counter[Subscription] = Counter()
         self._shared: dict[Subscription, tuple[frozenset[str], int]] = {}
-        """The topic names of each subscription, and their estimated memory."""
+        """Subscription -> the set of topic names that its members share, and the set's memory."""
         self.subscribed_bytes = 0
         self.client_bytes = 0
         """The estimated memory of client-supplied data (see `memory_accounting.py`)."""
         self._entries = 0
-        """Partitions that are held, and topics that expressions match."""
+        """The number of held partitions, plus the number of topics that regexes match."""
         self.names: Counter[str] = Counter()
         self.by_regex: Counter[str] = Counter()
         self.regexes: Counter[str] = Counter()
         self.resolved: dict[str, Resolved] = {}
         self.assignors: Counter[str] = Counter()
         self.classics = 0
-        """Members that speak the classic protocol."""
+        """How many members use the classic protocol."""
         self.classic_protocols: Counter[str] = Counter()
         self.has_partition_metadata = False
-        """The log holds a record of this group that only Kafka before 4.1 wrote."""
+        """Whether the log still has this group's topic list, which only Kafka before 4.1 wrote."""
         self.refresh_at = 0
         self.refresh_epoch = 0
         self.joins_awaited: dict[str, None] = {}
@@ -228,7 +277,7 @@ class ConsumerGroup:
         return (self._entries + self.targets.total) * ENTRY_BYTES + len(self._holders) * TOPIC_BYTES
 
     def held(self, topic_id: bytes) -> Container[int]:
-        """The partitions of a topic that a member holds."""
+        """The partitions of a topic that are held by any member."""
         return self._holders.get(topic_id, ())
 
     def is_free(self, topic_id: bytes, partition: int) -> bool:
@@ -250,11 +299,11 @@ class ConsumerGroup:
 
     @property
     def topics(self) -> set[str]:
-        """Everything that the group reads."""
+        """All topics that the group subscribes to, by name or by regular expression."""
         return self.names.keys() | self.by_regex.keys()
 
     def topics_with(self, old: ConsumerMember, new: ConsumerMember, existing: Set[str]) -> set[str]:
-        """The `existing` topics that the group would read if `new` replaced `old`."""
+        """The `existing` topics that the group would subscribe to if `new` replaced `old`."""
         dropped = () if old.regex == new.regex else self.regexes_only_of([old])
         return self.topics_without([old], dropped, existing) | in_both(existing, new.names)
 
@@ -266,7 +315,7 @@ class ConsumerGroup:
     def topics_without(
         self, members: Iterable[ConsumerMember], regexes: Iterable[str], existing: Set[str]
     ) -> set[str]:
-        """What the group would read without these members and these regular expressions."""
+        """The `existing` topics that stay subscribed without these members and regexes."""
         names: Counter[str] = Counter()
         by_regex: Counter[str] = Counter()
         for member in members:
@@ -303,7 +352,10 @@ class ConsumerGroup:
     def preferred_assignor(
         self, old: ConsumerMember | None = None, new: ConsumerMember | None = None
     ) -> str | None:
-        """The assignor that most members request if `new` replaces `old`; None if none does."""
+        """The assignor that most members would request if `new` replaced `old`.
+
+        Returns None if no member requests an assignor.
+        """
         counts = Counter(self.assignors)
         if old is not None:
             _decrement(counts, _assignor_of(old))
@@ -313,7 +365,7 @@ class ConsumerGroup:
 
     @property
     def state(self) -> GroupState:
-        """The group's state."""
+        """The group's state, derived from its members and epochs."""
         if not self.members:
             return GroupState.EMPTY
         if self.epoch > self.assignment_epoch:
@@ -336,7 +388,7 @@ class ConsumerGroup:
         self.refresh_at, self.refresh_epoch = 0, 0
 
     def only_classics_without(self, leaving: Iterable[ConsumerMember]) -> bool:
-        """Whether all remaining members use the classic protocol."""
+        """Whether all members except those in `leaving` use the classic protocol."""
         gone = list(leaving)
         classics = self.classics - sum(member.classic is not None for member in gone)
         return classics == len(self.members) - len(gone)
@@ -351,12 +403,12 @@ class ConsumerGroup:
 
     @property
     def kind(self) -> str:
-        """Its type in ListGroups."""
+        """The group's type in ListGroups."""
         return CONSUMER
 
     @property
     def protocol_type(self) -> str:
-        """The protocol type of its classic members."""
+        """The protocol type that the group reports, and that its classic members must use."""
         return CONSUMER
 
     @property
@@ -366,20 +418,20 @@ class ConsumerGroup:
 
     @property
     def check_delete(self) -> ErrorCode:
-        """The error for DeleteGroups, if any."""
+        """The error that DeleteGroups returns for this group; NONE if it may be deleted."""
         return ErrorCode.NON_EMPTY_GROUP if self.members else ErrorCode.NONE
 
     @property
     def offsets_deletable(self) -> bool:
-        """Whether OffsetDelete may touch its offsets at all."""
+        """Whether OffsetDelete is allowed for this group, which it always is."""
         return True
 
     def is_subscribed(self, topic: str) -> bool:
-        """Whether a member reads it."""
+        """Whether any member subscribes to the topic."""
         return topic in self.names or topic in self.by_regex
 
     def offset_age_begins(self, commit_ms: int) -> int | None:
-        """The time from which an offset's retention runs."""
+        """The time from which an offset's retention period is counted: the time of its commit."""
         return commit_ms
 
     def write_tombstones(self, effects: Effects) -> None:
@@ -388,7 +440,7 @@ class ConsumerGroup:
 
 
 def _same_subscription(old: ConsumerMember, new: ConsumerMember) -> bool:
-    """Whether only what the member owns has changed."""
+    """Whether two versions of a member agree in every field that the group counts or indexes."""
     return (
         old.names is new.names
         and old.regex == new.regex

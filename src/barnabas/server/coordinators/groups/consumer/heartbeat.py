@@ -1,4 +1,8 @@
-"""ConsumerGroupHeartbeat: joining, keeping the session alive and reconciling (KIP-848)."""
+"""Handles ConsumerGroupHeartbeat, with which members join, stay alive and reconcile (KIP-848).
+
+A heartbeat updates the member, bumps the group epoch if needed, recomputes the target assignment if
+that is due, and moves the member one step towards its target. `group.py` explains the epochs.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ if TYPE_CHECKING:
     )
 
 UNCHANGED: Final = -1
-"""The rebalance timeout of a heartbeat that keeps the previous value."""
+"""A heartbeat sends this as its rebalance timeout to keep the previous value."""
 
 
 def refuse_heartbeat(error: ErrorCode, text: str | None = None) -> ConsumerGroupHeartbeatResponse:
@@ -95,8 +99,9 @@ def _join_or_update(
         response.assignment = _assignment(new.assigned)
 
     def refused(error: ErrorCode) -> Effects:
-        # The member is alive even if the write failed. Fail only this request: others may be
-        # waiting in a classic group that it tried to upgrade.
+        # The member is alive even if the write failed, so restart its session. Fail only this
+        # request. If it tried to upgrade a classic group, that group's waiting requests must keep
+        # waiting.
         after = Effects()
         restart_session(after, group.group_id, member_id, state.session_ms(group.group_id), now)
         return after.reply(ticket, refuse_heartbeat(error))
@@ -166,8 +171,11 @@ def _find_member(
 
 
 def _check_epoch(member: ConsumerMember, epoch: int, owned: Owned) -> None:
-    """Accept the current epoch. After a lost response, accept the previous one too, if the member
-    owns only partitions that are assigned to it."""
+    """Raise `KafkaError` FENCED_MEMBER_EPOCH unless the heartbeat's epoch is acceptable.
+
+    The joining epoch and the member's current epoch always are. The previous epoch means that a
+    response was lost, and is accepted if the member owns only partitions that are assigned to it.
+    """
     if epoch in (JOINING, member.epoch):
         return
     if epoch == member.previous_epoch and epoch < member.epoch and owned is not None:
@@ -187,7 +195,7 @@ def _check_epoch(member: ConsumerMember, epoch: int, owned: Owned) -> None:
 def _updated(
     member: ConsumerMember, context: RequestContext, request: ConsumerGroupHeartbeatRequest
 ) -> ConsumerMember:
-    """Apply the request's fields to the member. Null means unchanged."""
+    """Return the member with the request's fields applied. A null field keeps its old value."""
     instance_id, rack_id = request.instance_id, request.rack_id
     rebalance_ms, assignor = request.rebalance_timeout_ms, request.server_assignor
     names, regex = member.names, request.subscribed_topic_regex
@@ -214,7 +222,10 @@ def _updated(
 
 
 def _is_full(request: ConsumerGroupHeartbeatRequest) -> bool:
-    """Whether the request has all fields: the member lost a response and needs its assignment."""
+    """Whether the request sets all fields, as a member does after it has lost a response.
+
+    The response to such a request must repeat the member's assignment.
+    """
     return (
         request.rebalance_timeout_ms != UNCHANGED
         and request.topic_partitions is not None

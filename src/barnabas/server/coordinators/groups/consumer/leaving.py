@@ -1,4 +1,4 @@
-"""Leaving a consumer group, by request or by timeout."""
+"""Removes (fences) members of a consumer group when they leave or miss a deadline."""
 
 from __future__ import annotations
 
@@ -34,7 +34,11 @@ if TYPE_CHECKING:
 def leave(
     state: GroupsState, request: ConsumerGroupHeartbeatRequest, ticket: Ticket, now: Now
 ) -> Effects:
-    """Handle epoch -1 (leave) or -2 (a static member that will return). Raises `KafkaError`."""
+    """Handle a heartbeat with epoch -1 (leave) or -2 (a static member that will return).
+
+    A static member that will return stays in the group and keeps its assignment. Raises
+    `KafkaError`.
+    """
     group = state.consumer(request.group_id)
     if group is None:
         raise KafkaError(
@@ -83,7 +87,7 @@ def fence(
     effects: Effects,
     now: Now,
 ) -> None:
-    """Remove members. If only classic members remain, downgrade the group."""
+    """Remove members and bump the group epoch, or downgrade if only classic members remain."""
     leaving = list({member.member_id: member for member in members}.values())
     if not leaving:
         return
@@ -108,7 +112,8 @@ def deadline_expired(state: GroupsState, timer: ConsumerTimer, effects: Effects,
     member = None if group is None else group.member(timer.member_id)
     if group is None or member is None:
         return
-    # The revocation deadline does not apply to a member that has revoked or left temporarily.
+    # The revocation deadline does not apply to a member that has already revoked its partitions, or
+    # that has left temporarily.
     if timer.wait is Wait.REVOKE and (
         member.state is not MemberState.UNREVOKED or member.epoch == LEFT_TEMPORARILY
     ):

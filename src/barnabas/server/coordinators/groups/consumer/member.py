@@ -10,27 +10,30 @@ from barnabas.server.coordinators.core.allowance import text_bytes
 from barnabas.server.coordinators.groups.memory_accounting import ids_bytes, protocols_bytes
 
 FEW_NAMES: Final = 10
-"""Up to this many topic names count toward their member's memory; more have a separate limit."""
+"""A subscription of up to this many topic names is charged to its member's memory.
+
+Longer subscriptions have a separate limit (`steps.check_names`).
+"""
 
 JOINING: Final = 0
 LEFT: Final = -1
 LEFT_TEMPORARILY: Final = -2
-"""The epoch of a static member that left for a while."""
+"""The epoch of a static member that has left and is expected to return."""
 
 Epochs: TypeAlias = Mapping[bytes, Mapping[int, int]]
-"""Topic id -> partition -> the epoch in which its member got it (KIP-1251)."""
+"""Topic id -> partition -> the epoch in which the member was assigned the partition (KIP-1251)."""
 
 Partitions: TypeAlias = Mapping[bytes, tuple[int, ...]]
-"""Topic id -> partitions, ascending, each once."""
+"""Topic id -> partition indexes, in ascending order and without duplicates."""
 
 Subscription: TypeAlias = tuple[str, frozenset[str]]
-"""A regular expression (empty for none) and names."""
+"""A member's regular expression (empty if it has none) and the topic names it subscribes to."""
 
 NOTHING: Final[Epochs] = {}
 
 
 class MemberState(IntEnum):
-    """A member's reconciliation state. The values are stored in the log."""
+    """A member's reconciliation state (see `reconcile.py`). The values are stored in the log."""
 
     STABLE = 0
     UNREVOKED = 1
@@ -39,12 +42,12 @@ class MemberState(IntEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> MemberState:
-        del value  # written by a later release
+        del value  # a later release wrote a state that this one does not know
         return cls.UNKNOWN
 
 
 class ClassicProtocol(NamedTuple):
-    """An assignor of a classic member, with its subscription in Kafka's consumer protocol."""
+    """An assignor that a classic member supports, and the member's encoded subscription for it."""
 
     name: str
     metadata: bytes
@@ -58,10 +61,14 @@ class ClassicMetadata(NamedTuple):
 
 
 class ConsumerMember(NamedTuple):
-    """A member. Immutable: `_replace` makes the next one; equal members need no record.
+    """One member of a consumer group.
 
-    `regex` is empty for none. `assigned` and `revoking` must not be changed in place. `classic` is
-    None for a member of the new protocol.
+    Instances are immutable, so a change makes a new one. If the new one equals the old one, no
+    record has to be written. The mappings `assigned` and `revoking` must not be changed in place
+    either.
+
+    `regex` is empty if the member has none. `classic` is None unless the member uses the classic
+    protocol.
     """
 
     member_id: str
@@ -86,13 +93,13 @@ class ConsumerMember(NamedTuple):
         return self.regex or "", self.names
 
     def moved_to(self, epoch: int) -> ConsumerMember:
-        """The member in another epoch, or once more in the same."""
+        """Return the member in `epoch`. Its current epoch, even if equal, becomes the previous one."""
         return self._replace(epoch=epoch, previous_epoch=self.epoch)
 
     def moved(
         self, epoch: int, state: MemberState, assigned: Epochs, revoking: Epochs
     ) -> ConsumerMember:
-        """The member after a step of the reconciliation."""
+        """Return the member with the epoch, state and partitions of its next reconciliation step."""
         return ConsumerMember(
             self.member_id,
             epoch,
@@ -112,17 +119,20 @@ class ConsumerMember(NamedTuple):
         )
 
     def reconciled_to(self, epoch: int) -> bool:
-        """Whether the member has reached its target of `epoch`."""
+        """Whether the member has reached its target for the assignment epoch `epoch`."""
         return self.state is MemberState.STABLE and self.epoch == epoch
 
     def held_since(self, topic_id: bytes, partition: int) -> int | None:
-        """The epoch in which the member got a partition that it owns or is revoking."""
+        """The epoch in which the member was assigned a partition; None if it does not hold it.
+
+        A partition that the member is still revoking counts as held.
+        """
         epoch = self.assigned.get(topic_id, {}).get(partition)
         return self.revoking.get(topic_id, {}).get(partition) if epoch is None else epoch
 
 
 def client_bytes_of(member: ConsumerMember) -> int:
-    """The estimated memory of a member's ids, classic protocols and (if few) topic names."""
+    """Estimate the memory of a member's ids, classic protocols and up to `FEW_NAMES` topic names."""
     size = ids_bytes(
         member.member_id, member.instance_id, member.rack_id, member.client_id, member.regex
     )

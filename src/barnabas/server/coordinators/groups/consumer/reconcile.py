@@ -1,4 +1,41 @@
-"""Reconciliation: one step of a member toward its target assignment (KIP-848)."""
+"""Reconciliation: moves one member a step towards its target assignment (KIP-848).
+
+A partition moves between members in two steps. The old owner revokes it and confirms that in a
+heartbeat. Only then does the new owner get it, in one of its heartbeats. A member *holds* the
+partitions in its `assigned` and `revoking` fields.
+
+`ConsumerMember.state` is one of:
+
+- STABLE: the member has all partitions of the target for its epoch.
+- UNREVOKED: the member must give up the partitions in `revoking`. Until it confirms that, it stays
+  in its old epoch and gets no new partitions.
+- UNRELEASED: the member is in the target's epoch, but other members still hold some of its target
+  partitions.
+- UNKNOWN: a later release wrote the state. The member must rejoin without partitions.
+
+These heartbeats make `_next` compare the member's partitions with its target:
+
+| State      | Heartbeat                                                        |
+|------------|------------------------------------------------------------------|
+| STABLE     | The target has a new epoch                                       |
+| UNREVOKED  | The member reports that it owns no partition in `revoking`       |
+| UNRELEASED | Every heartbeat                                                  |
+| UNKNOWN    | The member reports that it owns nothing                          |
+
+The first row that applies gives the result:
+
+| Condition                                         | New state  | Member epoch |
+|---------------------------------------------------|------------|--------------|
+| It may still own partitions outside of its target | UNREVOKED  | Unchanged    |
+| Other members hold some of its target partitions  | UNRELEASED | The target's |
+| Otherwise                                         | STABLE     | The target's |
+
+In the last two cases the member also gets every target partition that is free. A member that
+unsubscribes from a topic starts to revoke its partitions without waiting for a new target.
+
+A member that stays UNREVOKED for longer than its rebalance timeout is removed from the group
+(`steps.reconcile_member`), so it cannot block the new owners for ever.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +54,7 @@ from barnabas.wire.messages.consumer_group_heartbeat_request import TopicPartiti
 
 
 class Goal(NamedTuple):
-    """A member's target: its epoch, its partitions and its subscription.
+    """What a member is reconciled to: the epoch and the partitions of its target assignment.
 
     `subscribed(topic id)` says whether the member still subscribes to a topic.
     """
@@ -41,10 +78,10 @@ def reconcile(
     *,
     subscription_changed: bool,
 ) -> ConsumerMember:
-    """The member after this heartbeat; the same object if it makes no progress.
+    """Return the member as it is after this heartbeat; the same object if it cannot take a step.
 
     `held(topic id)` returns the partitions that any member holds. Raises `KafkaError`
-    FENCED_MEMBER_EPOCH for a member in a state that a later release wrote.
+    FENCED_MEMBER_EPOCH if the member's state is UNKNOWN and it may still own partitions.
     """
     match member.state:
         case MemberState.STABLE:
@@ -67,7 +104,7 @@ def reconcile(
 
 
 def _owns_any(owned: Owned, held: Epochs) -> bool:
-    """Whether the member may still use one of these partitions. True if it reports nothing."""
+    """Whether the member may still use any partition in `held`. True if it omitted `owned`."""
     if owned is None:
         return True
     return any(p in held.get(each.topic_id, NOTHING) for each in owned for p in each.partitions)
@@ -85,7 +122,7 @@ def _unsubscribe(member: ConsumerMember, goal: Goal, owned: Owned) -> ConsumerMe
     member = member.moved_to(member.epoch)._replace(assigned=kept)
     if _owns_any(owned, revoking):
         return member._replace(state=MemberState.UNREVOKED, revoking=revoking)
-    return member  # it has already released them
+    return member  # the member has already given up these partitions
 
 
 def _next(
@@ -95,6 +132,10 @@ def _next(
     owned: Owned,
     held: Callable[[bytes], Container[int]],
 ) -> ConsumerMember:
+    """Compare the member with its target, and return it in its next state.
+
+    `epoch` is the epoch that the member stays in if it has partitions to revoke first.
+    """
     kept: dict[bytes, dict[int, int]] = {}
     revoking: dict[bytes, dict[int, int]] = {}
     added: dict[bytes, list[int]] = {}
@@ -107,7 +148,7 @@ def _next(
         if assigned:
             keep = {p: since for p, since in assigned.items() if p in target}
             revoke = {p: since for p, since in assigned.items() if p not in target}
-        # Partitions that this member has just revoked are free for it to take.
+        # The member has just confirmed the revocation of these, so it may take them back.
         own = member.revoking.get(topic, NOTHING)
         wanted = [p for p in ordered if p not in keep]
         taken = held(topic)

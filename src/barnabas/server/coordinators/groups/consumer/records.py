@@ -1,4 +1,4 @@
-"""The records of a consumer group: Kafka's types 3 to 8 and 16, value version 0."""
+"""Writes and reads the records of a consumer group: Kafka's types 3 to 8 and 16, in version 0."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ if TYPE_CHECKING:
 
 
 def write_epoch(effects: Effects, group_id: str, epoch: int, metadata_hash: int) -> None:
-    """Write the group's epoch and the metadata hash that belongs to it."""
+    """Write the group's epoch, with the hash of its subscribed topics' metadata in that epoch."""
     value = ConsumerGroupMetadataValue(epoch, metadata_hash)
     effects.write(ConsumerGroupMetadataKey(group_id), value)
 
@@ -97,7 +97,7 @@ def write_member(effects: Effects, group_id: str, member: ConsumerMember) -> Non
 
 
 def read_member(member: ConsumerMember, value: ConsumerGroupMemberMetadataValue) -> ConsumerMember:
-    """The member, updated from its metadata record."""
+    """Return the member with the fields of its metadata record applied."""
     classic = None
     found = value.classic_member_metadata
     if found is not None:
@@ -151,7 +151,7 @@ def write_current(effects: Effects, group_id: str, member: ConsumerMember) -> No
 def read_current(
     member: ConsumerMember, value: ConsumerGroupCurrentMemberAssignmentValue
 ) -> ConsumerMember:
-    """The member, updated from its current assignment record."""
+    """Return the member with the fields of its current assignment record applied."""
     return member._replace(
         epoch=value.member_epoch,
         previous_epoch=value.previous_member_epoch,
@@ -166,7 +166,10 @@ def _write_epochs(epochs: Epochs) -> list[TopicPartitions]:
 
 
 def _read_epochs(topics: list[TopicPartitions], member_epoch: int) -> Epochs:
-    """Kafka before 4.3 stored no epochs per partition; the member's epoch is used instead."""
+    """Read partitions with the epochs in which they were assigned.
+
+    Kafka before 4.3 stored no epoch per partition. The member's epoch is used for such records.
+    """
     found = {}
     for each in topics:
         epochs = each.assignment_epochs

@@ -1,4 +1,7 @@
-"""Subscriptions' regular expressions: RE2 syntax and linear matching time (KIP-848)."""
+"""Checks subscriptions' regular expressions, and matches them against topic names (KIP-848).
+
+The expressions have RE2's syntax, and match in linear time (`core/expressions.py`).
+"""
 
 from __future__ import annotations
 
@@ -12,15 +15,16 @@ from barnabas.server.coordinators.core.expressions import (
 )
 from barnabas.wire.errors import ErrorCode, KafkaError
 
-#: How many (expression, name) pairs are matched before yielding to the event loop: 5 ms.
+#: How many (expression, name) pairs are matched before yielding to the event loop. They take about
+#: 5 ms.
 PAIRS_AT_ONCE: Final = 3_000
-#: Matching costs up to one step (25 ns) per character and instruction of the pattern. This many
-#: steps count as one more pair.
+#: Matching takes up to one step (25 ns) for each character of the name and each instruction of the
+#: pattern. This many steps count as one more pair towards `PAIRS_AT_ONCE`.
 STEPS_OF_PAIR: Final = 200
 
 
 def check_regex(regex: str) -> None:
-    """Raise `KafkaError` INVALID_REGULAR_EXPRESSION if it is invalid or too large."""
+    """Raise `KafkaError` INVALID_REGULAR_EXPRESSION if the expression is invalid or too large."""
     try:
         check_expression(regex)
     except BadExpression as error:
@@ -31,7 +35,11 @@ def check_regex(regex: str) -> None:
 
 
 def _steps(regex: str) -> int:
-    """The most steps per character. An expression from another release may exceed our limits."""
+    """The most matching steps that the expression takes per character.
+
+    An expression that another release accepted may exceed this release's limits. It is given a cost
+    so high that the matching yields after every name.
+    """
     try:
         return check_expression(regex)
     except BadExpression:
@@ -41,7 +49,7 @@ def _steps(regex: str) -> int:
 def resolve_in_steps(
     regexes: Iterable[str], names: Iterable[str], found: dict[str, set[str]]
 ) -> Iterator[None]:
-    """Put the matching names into `found`, yielding after each slice of work.
+    """Store each expression's matching names in `found`. Yields every few milliseconds.
 
     An expression that does not compile (another release may have accepted it) matches nothing.
     """
@@ -49,7 +57,7 @@ def resolve_in_steps(
     tried = 0
     for regex in regexes:
         matches = found[regex] = set()
-        # Compile one per step, because clients control how expensive they are.
+        # Yield after compiling each expression, because clients control how expensive that is.
         try:
             matcher = whole_matcher(regex)
         except BadExpression:

@@ -62,7 +62,7 @@ NO_ASSIGNMENT: Final = -1
 
 
 def replay_consumer(state: GroupsState, record: AnyRecord) -> None:
-    """Apply a record of types 3 to 8 or 16, and ignore any other."""
+    """Apply a consumer group record (types 3 to 8 and 16). Records of other types are ignored."""
     key, value = record.key, record.value
     group_id = getattr(key, "group_id", None)
     if not isinstance(key, _KEYS) or group_id is None:
@@ -118,7 +118,7 @@ def _replay_assignment(group: ConsumerGroup, key: Message, value: Message | None
         if value is not None:
             group.put(read_current(_member(group, key.member_id), value))
         elif key.member_id in group.members:
-            # Release its partitions. The tombstone of its metadata removes the member.
+            # Release the member's partitions. The tombstone of its metadata record removes it.
             gone = group.members[key.member_id]
             group.put(
                 gone._replace(epoch=LEFT, previous_epoch=LEFT, assigned=NOTHING, revoking=NOTHING)

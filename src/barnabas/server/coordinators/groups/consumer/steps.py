@@ -73,10 +73,11 @@ def subscription_changed(
     names_changed: bool,
     classic: bool = False,
 ) -> tuple[bool, int]:
-    """Whether the member's subscription changed, and the group's new epoch.
+    """Apply a member's subscription. Returns whether it changed, and the resulting group epoch.
 
-    The epoch is bumped if the subscription, the group's assignor or the topics' metadata changed. The
-    join of a `classic` member does not wait for a regular expression to be resolved. Raises `KafkaError`.
+    The epoch is bumped if the subscription, the group's assignor or the topics' metadata changed. A
+    new regular expression bumps it only once the expression is resolved, unless the member is
+    `classic`. Raises `KafkaError`.
     """
     if names_changed:
         check_names(group, new, context)
@@ -102,8 +103,11 @@ def subscription_changed(
 
 
 def _admit(state: GroupsState, group: ConsumerGroup, member: ConsumerMember) -> None:
-    """Check the memory limit. A new subscription needs free memory, as its size is not yet
-    known."""
+    """Raise `KafkaError` if adding or changing the member would exceed the memory limit.
+
+    A subscription that is new to the group needs some free memory even if the member does not grow,
+    because the size of its assignment is not yet known.
+    """
     former = group.static_member(member.instance_id) or group.member(member.member_id)
     if former is None:
         state.weights.admit(group, 1, client_bytes_of(member))
@@ -117,8 +121,9 @@ def _admit(state: GroupsState, group: ConsumerGroup, member: ConsumerMember) -> 
 def check_names(
     group: ConsumerGroup, member: ConsumerMember, context: RequestContext, uncounted: int = 0
 ) -> None:
-    """Check the memory limit for topic names. Shared subscriptions and short lists are exempt.
+    """Check the node's memory limit for subscribed topic names.
 
+    Short lists of names are exempt, and so is a subscription that another member already has.
     `uncounted` is the size of names that the shard has not counted yet. Raises `KafkaError`
     GROUP_MAX_SIZE_REACHED.
     """

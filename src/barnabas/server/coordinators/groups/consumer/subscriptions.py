@@ -1,4 +1,9 @@
-"""Subscriptions by regular expression: when they are resolved, and what the result changes."""
+"""Subscriptions by regular expression: when they are resolved, and what the result changes.
+
+To *resolve* an expression is to find the topics that match it. That can be slow, so a heartbeat
+only requests it. The coordinator does the matching in the background, and passes the result to
+`regexes_resolved`.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +31,9 @@ class RegexChange(Enum):
 
     NONE = 0
     UPDATED = 1
-    """It changed, and the new one is not resolved yet."""
+    """The member has a new expression, which is not resolved yet."""
     RESOLVED = 2
-    """It was removed, or changed to one that is already resolved."""
+    """The member dropped its expression, or changed to one that is already resolved."""
 
 
 def update_regexes(
@@ -72,7 +77,7 @@ def update_regexes(
 def _change(
     group: ConsumerGroup, old: ConsumerMember, new: ConsumerMember, effects: Effects
 ) -> tuple[RegexChange, bool]:
-    """The kind of change, and whether it needs a resolution."""
+    """Apply a change of expression. Returns the kind of change, and whether to resolve again."""
     if old.regex and group.regexes[old.regex] == 1:
         write_resolved(effects, group.group_id, old.regex, None)
     if not new.regex:

@@ -8,11 +8,12 @@ from barnabas.server.coordinators.groups.consumer.member import Partitions
 
 
 class Targets:
-    """The target assignment, maintained incrementally.
+    """A group's target assignment, with indexes that are updated incrementally.
 
-    `of` has each member's target, with topics sorted by id so that assignors do not depend on the
-    order of updates. `sizes` has each member's partition count. Change them only through `put` and
-    `remove`. A partition may be put for its next owner before it is removed from the previous one.
+    `of` has each member's target. Its topics are sorted by id, so that the assignors' results do
+    not depend on the order of updates. `sizes` has each member's partition count. Change both only
+    through `put` and `remove`. A partition may be added to its next owner's target before it is
+    removed from the previous owner's.
     """
 
     __slots__ = ("_highest", "_owners", "of", "sizes", "total")
@@ -23,9 +24,9 @@ class Targets:
         self.total = 0
         """The sum of `sizes`."""
         self._owners: dict[bytes, dict[int, str]] = {}
-        """Topic id -> partition -> target owner."""
+        """Topic id -> partition -> the member whose target contains it."""
         self._highest: dict[bytes, int] = {}
-        """Topic id -> an upper bound on its partitions in `_owners`."""
+        """Topic id -> an upper bound on the topic's partition indexes in `_owners`."""
 
     def put(self, member_id: str, partitions: Partitions) -> None:
         """Set a member's target."""
@@ -43,7 +44,7 @@ class Targets:
                 self._highest[topic] = -1
             had = old.get(topic, ()) if old else ()
             if had[: len(parts)] == parts:
-                continue  # fewer than before, or the same
+                continue  # the member gains no partition of this topic
             new = parts[len(had) :] if parts[: len(had)] == had else parts
             owners.update(dict.fromkeys(new, member_id))
             self._highest[topic] = max(self._highest[topic], parts[-1])
@@ -89,5 +90,5 @@ class Targets:
         if owners is None:
             return tuple(range(count))
         if len(owners) == count and self._highest[topic] < count:
-            return ()  # the usual case; a scan is slow for 10,000 partitions
+            return ()  # the usual case; skip the scan, which is slow for 10,000 partitions
         return tuple([number for number in range(count) if number not in owners])

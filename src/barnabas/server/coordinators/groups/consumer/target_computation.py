@@ -37,9 +37,10 @@ def update_target(
     effects: Effects,
     now: Now,
 ) -> Target:
-    """Recompute the target if the group's epoch is ahead, at most once per interval (KIP-1263).
+    """Recompute the group's target if the group epoch is ahead of it. Returns the target of `new`.
 
-    `new` replaces `old`. Returns the target of `new`.
+    The target is computed at most once per assignment interval (KIP-1263), as if the member `new`
+    had already replaced `old`.
     """
     if group.assignment_epoch >= group_epoch or not _is_due(state, group, now):
         return current_target(group, new)
@@ -56,7 +57,7 @@ def update_target(
 def _changes(
     state: GroupsState, group: ConsumerGroup, name: str, new: ConsumerMember
 ) -> Assignment:
-    """The targets that change once `new` is in the group, in member order."""
+    """Run the assignor `name` with `new` in the group. Returns changed targets, in member order."""
     if name == "uniform":
         found = share(state, group, new)
         if found is not None:
@@ -71,8 +72,10 @@ def _changes(
 
 
 def share(state: GroupsState, group: ConsumerGroup, new: ConsumerMember) -> Assignment | None:
-    """The uniform assignor's changes, computed incrementally. None unless all members have the same
-    subscription."""
+    """Compute the uniform assignor's changes incrementally, from the current targets.
+
+    Returns None if the full assignor has to run, as it does when the members' subscriptions differ.
+    """
     if new.instance_id is not None and group.static_ids.get(new.instance_id) not in (
         None,
         new.member_id,
@@ -89,14 +92,14 @@ def share(state: GroupsState, group: ConsumerGroup, new: ConsumerMember) -> Assi
         return None
     members = group.members if old is not None else [*group.members, new.member_id]
     if not group.targets.of.keys() <= group.members.keys():
-        return None  # a target of a non-member exists
+        return None  # a former member still has a target
     topics = _topics(state, group, new)
     counts = {topic.topic_id: topic.partitions for topic in topics}
     return share_evenly(members, group.targets, list(counts), counts)
 
 
 def current_target(group: ConsumerGroup, member: ConsumerMember) -> Target:
-    """The member's current target. A new static member inherits that of its predecessor."""
+    """The member's current target. A static member inherits that of the member it replaces."""
     member_id: str | None = member.member_id
     if member.instance_id is not None:
         member_id = group.static_ids.get(member.instance_id)
@@ -104,7 +107,11 @@ def current_target(group: ConsumerGroup, member: ConsumerMember) -> Target:
 
 
 def _is_due(state: GroupsState, group: ConsumerGroup, now: Now) -> bool:
-    """Whether the interval has passed, or the clock was set back behind the last assignment."""
+    """Whether the target may be recomputed.
+
+    It may once the assignment interval has passed, or if the clock was set back to before the last
+    assignment.
+    """
     age_ms = now.wall - group.assignment_ms
     return not group.assignment_ms or not 0 <= age_ms < state.assignment_ms(group.group_id)
 
@@ -128,7 +135,8 @@ def _spec(state: GroupsState, group: ConsumerGroup, new: ConsumerMember) -> Grou
         specs[member.member_id] = MemberSpec(
             topics, group.target_of(source), member.instance_id, member.rack_id
         )
-    # As in Kafka, names combined with a regex make a group heterogeneous, even if all have both.
+    # As in Kafka, a subscription with both names and a regex makes the group heterogeneous, even if
+    # all members have that same subscription.
     alike = len(known) <= 1 and not any(regex and names for regex, names in known)
     return GroupSpec(specs, partitions, alike)
 

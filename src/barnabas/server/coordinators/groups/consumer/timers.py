@@ -9,7 +9,7 @@ from barnabas.server.coordinators.core.effects import Effects
 
 
 class Wait(Enum):
-    """What a member must do before a timer expires, or else be fenced."""
+    """The action that a timer waits for. A member that misses the deadline is removed."""
 
     SESSION = "session"
     REVOKE = "revoke"
@@ -20,7 +20,7 @@ class Wait(Enum):
 
 
 class ConsumerTimer(NamedTuple):
-    """A timer of one member."""
+    """The key of one member's timer."""
 
     group_id: str
     member_id: str

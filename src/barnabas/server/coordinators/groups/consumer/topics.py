@@ -14,7 +14,7 @@ _HASH: Final = Struct("<Q")
 
 
 class TopicMetadataView(NamedTuple):
-    """One topic; `partitions` is how many it has."""
+    """A topic's name, id and number of partitions."""
 
     name: str
     topic_id: bytes
@@ -22,62 +22,65 @@ class TopicMetadataView(NamedTuple):
 
 
 class Topics(Protocol):
-    """The committed metadata, read-only."""
+    """A read-only view of the topics in the committed cluster metadata."""
 
     @property
     def version(self) -> int:
-        """Rises with every change: the offset of the last metadata record."""
+        """The offset of the last metadata record, which increases with every change."""
 
     def by_name(self, name: str) -> TopicMetadataView | None:
-        """The topic of this name."""
+        """The topic with this name, or None."""
 
     def by_id(self, topic_id: bytes) -> TopicMetadataView | None:
-        """The topic of this id."""
+        """The topic with this id, or None."""
 
     def names(self) -> Set[str]:
-        """All names."""
+        """The names of all topics."""
 
     def racks(self, topic_id: bytes, partition: int) -> Sequence[str]:
-        """The racks of a partition's replicas, as far as they are known, one for each replica."""
+        """The rack of each of a partition's replicas. Replicas with no known rack are left out."""
 
 
 class NoTopics:
-    """A cluster without topics."""
+    """The `Topics` of a cluster that has no topics."""
 
     version = -1
 
     def by_name(self, name: str) -> TopicMetadataView | None:
-        """None."""
+        """Return None, because no topic exists."""
         del name
         return None
 
     def by_id(self, topic_id: bytes) -> TopicMetadataView | None:
-        """None."""
+        """Return None, because no topic exists."""
         del topic_id
         return None
 
     def names(self) -> Set[str]:
-        """None."""
+        """Return an empty set."""
         return frozenset()
 
     def racks(self, topic_id: bytes, partition: int) -> Sequence[str]:
-        """None."""
+        """Return no racks."""
         del topic_id, partition
         return ()
 
 
 def in_both(topics: Set[str], names: Set[str]) -> set[str]:
-    """The intersection, computed over the smaller set. A member may name any number of topics that
-    do not exist, and other members' joins must not pay for them."""
+    """Intersect two sets of topic names by iterating over the smaller one.
+
+    A member may subscribe to any number of topics that do not exist, and those must not slow down
+    other members' joins.
+    """
     if len(names) > len(topics):
         return {name for name in topics if name in names}
     return {name for name in names if name in topics}
 
 
 class TopicHashes:
-    """Kafka's metadata hash (KIP-1101), with the hash of each topic remembered.
+    """Computes Kafka's metadata hash (KIP-1101) of a group's topics, and caches each topic's hash.
 
-    `forget` is to be called for each topic that changed.
+    The caller must call `forget` for each topic that changes.
     """
 
     __slots__ = ("_known", "_topics")
@@ -92,7 +95,7 @@ class TopicHashes:
             self._known.pop(name, None)
 
     def of_group(self, names: Iterable[str]) -> int:
-        """The hash over the topics of these names that exist, as a signed number; 0 for none."""
+        """The combined hash of the named topics that exist, as a signed number; 0 if none exists."""
         existing = [topic for name in names if (topic := self._topics.by_name(name)) is not None]
         existing.sort(key=_key)
         out = bytearray()
@@ -127,7 +130,7 @@ def _text(text: str) -> bytes:
 
 
 def _utf16(text: str) -> bytes:
-    """Java compares strings by UTF-16 units."""
+    """A sort key that orders strings by UTF-16 code units, as Java does."""
     return text.encode("utf-16-be", "surrogatepass")
 
 

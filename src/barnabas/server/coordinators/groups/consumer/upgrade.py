@@ -37,10 +37,11 @@ if TYPE_CHECKING:
 def upgrade(
     state: GroupsState, classic: ClassicGroup, context: RequestContext, effects: Effects, now: Now
 ) -> ConsumerGroup:
-    """Build a consumer group that has the classic group's members as classic members.
+    """Build a consumer group from a classic group, whose members keep using the classic protocol.
 
-    It takes effect when its records are replayed. Waiting members are asked to rejoin. Raises
-    `KafkaError` GROUP_ID_NOT_FOUND if the group cannot be upgraded, or as `check_names` does.
+    The new group takes effect when its records are replayed. Members with a waiting request are
+    asked to rejoin. Raises `KafkaError` GROUP_ID_NOT_FOUND if the group cannot be upgraded, and
+    GROUP_MAX_SIZE_REACHED if its subscriptions exceed the memory limit.
     """
     _check(state, classic)
     group = ConsumerGroup(classic.group_id)
@@ -63,8 +64,9 @@ def upgrade(
     classic.write_tombstones(effects)
     _write(group, effects)
     if classic.state is not ClassicGroupState.STABLE:
-        # Some partitions are unassigned. Invalidate the hash so that the joining member computes a
-        # new target, which a static member that replaces a classic one would not otherwise do.
+        # The group was rebalancing, so some partitions are unassigned. Invalidate the hash, so that
+        # this heartbeat computes a new target. Otherwise it would not do so if it comes from a
+        # static member that replaces a classic one.
         group.metadata_hash = ~group.metadata_hash
     for each in group.members.values():
         assert each.classic is not None
@@ -127,7 +129,8 @@ def _end_classic_waits(classic: ClassicGroup, effects: Effects) -> None:
     effects.cancel_timer(SyncTimer(group_id))
     for member_id in (*classic.members, *classic.pending_ids):
         effects.cancel_timer(SessionTimer(group_id, member_id))
-    # The tickets stay in place, so that they keep waiting if the upgrade's write fails.
+    # The members keep their tickets, so that the requests go on waiting if the upgrade's write
+    # fails.
     for member in classic.members.values():
         if member.joining is not None:
             effects.reply(member.joining, refuse_join(ErrorCode.REBALANCE_IN_PROGRESS))

@@ -1,8 +1,9 @@
-"""Fast loading of plain committed offsets, from their bytes straight into the table.
+"""Loads plain committed offsets quickly, from their bytes straight into the offset table.
 
-A shard may have a million offsets. `BulkOffsets` parses them without building messages, and caches
-the table entry of each group and topic. Any other record takes the general path
-(`framing.decode_record`, `GroupShard.replay`).
+A shard may have a million offsets. An offset is *plain* if it has no metadata and no expiry time.
+`BulkOffsets` parses such records without building messages, and caches the table entry of each
+group and topic. Any other record takes the general path (`framing.decode_record`,
+`GroupShard.replay`).
 """
 
 from __future__ import annotations
@@ -21,19 +22,20 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.core.effects import Rows
     from barnabas.server.coordinators.groups.state import GroupsState
 
-#: The start and the end of an offset's key.
+#: An offset record's key starts with its record type and ends with the partition index.
 _KEY_TYPE: Final = b"\0\1"
 _PARTITION: Final = Struct(">i")
 
-#: Version, offset, leader epoch, length of the metadata (0), time of the commit.
+#: A value of version 3: version, offset, leader epoch, metadata length (0) and commit time.
 _V3: Final = Struct(">hqihq")
-#: The same with a compact length (1 is empty), and a number of tagged fields: 0.
+#: A value of version 4: as `_V3`, but with a compact metadata length (1 means empty), followed by
+#: the number of tagged fields (0).
 _V4: Final = Struct(">hqiBqB")
-#: The same with one tagged field, the topic's id: its number (0), its size (16), the id.
+#: As `_V4`, but with the topic id as its one tagged field: tag (0), size (16) and the id.
 _V4_ID: Final = Struct(">hqiBqBBB16s")
 
 MEMO_MAX: Final = 10_000
-"""The size limit of each cache."""
+"""The most entries in each of the two caches of `BulkOffsets`. A full cache is cleared."""
 
 
 class BulkOffsets:
@@ -42,16 +44,15 @@ class BulkOffsets:
     def __init__(self, state: GroupsState) -> None:
         self._state = state
         self._places: dict[bytes, dict[int, Committed]] = {}
-        """A key without its partition -> where the offsets go."""
+        """An encoded key without its partition -> the table's offsets for that group and topic."""
         self._numbers: dict[bytes, int] = {}
 
     def forget(self) -> None:
-        """Clear the cache after a tombstone, which may have removed a cached entry from the
-        table."""
+        """Clear the cache of table entries, because a tombstone may have removed one of them."""
         self._places.clear()
 
     def take(self, rows: Rows, start: int) -> int:
-        """See `core.effects.BulkShard.replay_rows`."""
+        """Load plain offsets from row `start` on, and return the index of the first row not loaded."""
         places, numbers = self._places, self._numbers
         table = self._state.offsets
         keys, values, offsets = rows.keys, rows.values, rows.offsets
@@ -102,8 +103,10 @@ class BulkOffsets:
         return at
 
     def _place(self, key: bytes, timestamp: int) -> dict[int, Committed] | None:
-        """The table entry for this key's group and topic, creating the group if needed. None if it
-        is not a plain offset key."""
+        """The table's offsets for this key's group and topic. The group is created if needed.
+
+        Returns None if `key` is not a valid offset key.
+        """
         if key[:2] != _KEY_TYPE:
             return None
         try:

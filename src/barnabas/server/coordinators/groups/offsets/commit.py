@@ -40,13 +40,13 @@ if TYPE_CHECKING:
 GROUP_ID_NOT_FOUND_FROM: Final = 9
 TXN_GROUP_ERRORS_FROM: Final = 6
 _TXN_GROUP_ERRORS: Final = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH)
-"""Before that version, TxnOffsetCommit reports both as ILLEGAL_GENERATION."""
+"""Before `TXN_GROUP_ERRORS_FROM`, TxnOffsetCommit reports these errors as ILLEGAL_GENERATION."""
 PLAIN_VERSION: Final = 4
 EXPIRING_VERSION: Final = 1
-"""The only version with an expiry time. It has no leader epoch and no topic id."""
+"""The only version of an offset record with an expiry time. It has no leader epoch or topic id."""
 
 LAST_MS: Final = 2**63 - 1
-"""The latest time that a record can hold. Such an offset never expires."""
+"""The latest expiry time that a record can hold. An offset with this time never expires."""
 
 
 def refuse_commit(request: OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse:
@@ -82,7 +82,7 @@ def commit_offsets(
     ticket: Ticket,
     now: Now,
 ) -> Effects:
-    """Handle an OffsetCommit whose topics have names and, where known, ids."""
+    """Handle an OffsetCommit. The caller has filled in the topics' names and, if known, their ids."""
     effects = Effects()
     error = _check_commit(state, context, request, effects, now) or _check_memory(
         state, request, pending=False
@@ -193,7 +193,7 @@ def check_classic(
     *,
     transactional: bool = False,
 ) -> ErrorCode:
-    """Whether this member may commit in this generation."""
+    """Check that a member of a classic group may commit offsets in this generation."""
     if generation < 0 and group.state is ClassicGroupState.EMPTY:
         return ErrorCode.NONE
     if generation >= 0 or member_id or instance_id is not None:

@@ -17,11 +17,18 @@ if TYPE_CHECKING:
 SCANNED_AT_ONCE: Final = 10_000
 """How many groups and offsets one decision scans: a few milliseconds."""
 TOMBSTONES_AT_ONCE: Final = 1_000
-"""The most offset tombstones in one decision. Those of its last group come on top."""
+"""The most offset tombstones that one decision writes.
+
+The tombstones that delete its last group may exceed this limit.
+"""
 
 
 class ScanPosition(NamedTuple):
-    """Where a scan resumes: the index of a group, and how many of its offsets were kept."""
+    """Where an expiry scan resumes.
+
+    `group` is an index into the shard's groups. `kept` is how many offsets of that group were
+    already scanned and not deleted.
+    """
 
     group: int = 0
     kept: int = 0
@@ -30,10 +37,11 @@ class ScanPosition(NamedTuple):
 def expire(
     state: GroupsState, now: Now, begin: ScanPosition
 ) -> tuple[Effects, ScanPosition | None]:
-    """Write tombstones for what has expired, starting at `begin`.
+    """Write tombstones for expired offsets and groups, scanning from the position `begin`.
 
-    Returns where to resume, or None when the scan is complete. Changes between two decisions shift
-    positions, so an offset may be scanned twice, or only by the next scan.
+    Returns the effects and the position to resume at, which is None when the scan is complete.
+    Changes between two calls shift the positions, so an offset may be scanned twice, or be missed
+    until the next scan.
     """
     effects = Effects()
     effects.divisible = True
@@ -74,8 +82,7 @@ def _expire_some(
     now: Now,
     effects: Effects,
 ) -> tuple[int, int]:
-    """Write tombstones for the expired offsets. Returns how many were scanned and how many
-    expired."""
+    """Write tombstones for the expired ones among `offsets`. Returns (scanned, expired) counts."""
     seen = expired = 0
     for topic, partition, committed in offsets:
         seen += 1

@@ -69,7 +69,7 @@ def refuse_fetch(request: OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFe
 
 
 def _other_topic(committed: Committed, topic_id: bytes) -> bool:
-    """Whether it was committed for another topic of that name."""
+    """Whether the offset was committed for another topic that had the same name."""
     return ZERO not in (committed.topic_id, topic_id) and committed.topic_id != topic_id
 
 

@@ -1,4 +1,9 @@
-"""The committed offsets of one shard, and those of transactions that are still open."""
+"""The committed offsets of one shard, and the offsets of transactions that are still open.
+
+An offset that was committed inside a transaction is *pending* until the transaction's marker is
+replayed. The key of an offset is (group, topic, partition), which is called a `Place` here. The
+table counts its memory against the node's limit for offsets (`core/allowance.py`).
+"""
 
 from __future__ import annotations
 
@@ -14,22 +19,26 @@ NO_EXPIRY: Final = -1
 SHARED_MAX: Final = 10_000
 """The size limit of the caches that intern topic names, topic ids and partition indexes."""
 
-#: The memory charged for an offset, a pending offset, a group's topic and a group.
+#: The memory that is charged for each offset, each pending offset, each topic of a group, and each
+#: group.
 OFFSET_BYTES: Final = 200
 PENDING_BYTES: Final = 700
 TOPIC_BYTES: Final = 250
 GROUP_BYTES: Final = 1_500
-#: An entry whose metadata or group id (with copies) is larger than this counts fully as excess.
+#: If an entry's metadata or group id (with its copies) is larger than this, the entry counts as
+#: excess, which has a lower limit (`core/allowance.py`).
 ORDINARY_BYTES: Final = 512
-#: Up to this total per shard, pending offsets that replace existing ones fit even on a full node.
+#: Each shard may use this much for pending offsets that replace existing offsets, even when the
+#: node is at its memory limit.
 PENDING_SPARE_BYTES: Final = 512 * 1024
 
 
 class Committed:
-    """One committed offset; times are wall ms.
+    """One committed offset. Times are wall-clock ms.
 
-    `leader_epoch` and `expire_ms` are -1 when not given. `record_offset` is the record's position
-    in the log. There may be millions; each takes about 200 bytes, including its table entry.
+    `leader_epoch` and `expire_ms` are -1 if the commit had none. `record_offset` is the offset of
+    the commit's record in __consumer_offsets. A node may hold millions of these objects, and each
+    takes about 200 bytes, including its table entry.
     """
 
     __slots__ = (
@@ -76,7 +85,7 @@ def committed_by(value: OffsetCommitValue, record_offset: int) -> Committed:
 
 ByTopic: TypeAlias = dict[str, dict[int, Committed]]
 Place: TypeAlias = tuple[str, str, int]
-"""(group, topic, partition)."""
+"""The key of an offset: (group id, topic name, partition)."""
 
 
 T = TypeVar("T", bound=Hashable)
@@ -108,17 +117,20 @@ class OffsetTable:
         self._ids: dict[bytes, bytes] = {}
         self._numbers: dict[int, int] = {}
         self._last_ms = 0
-        """Interned topic names, topic ids, partition indexes and the last commit time, so that
-        offsets share one object for each. Clearing them only reduces sharing."""
+        """The last commit time. Like the three caches above, it lets offsets share one object.
+
+        The caches intern topic names, topic ids and partition indexes. Clearing them only reduces
+        the sharing.
+        """
         self._pending: dict[int, dict[Place, Committed]] = {}
         self._open: dict[str, dict[tuple[str, int], dict[int, None]]] = {}
-        """Group -> (topic, partition) -> producer ids with a pending offset for it."""
+        """Group -> (topic, partition) -> the producer ids that have a pending offset there."""
 
     def __len__(self) -> int:
         return self._count
 
     def of_group(self, group_id: str) -> ByTopic:
-        """What a group has committed. Not to be changed."""
+        """A group's committed offsets, by topic and partition. The caller must not change them."""
         return self._groups.get(group_id, {})
 
     def count_of(self, group_id: str) -> int:
@@ -126,15 +138,15 @@ class OffsetTable:
         return sum(map(len, self._groups.get(group_id, {}).values()))
 
     def get(self, group_id: str, topic: str, partition: int) -> Committed | None:
-        """One committed offset."""
+        """The group's committed offset for a partition, or None."""
         return self._groups.get(group_id, {}).get(topic, {}).get(partition)
 
     def unstable(self, group_id: str, topic: str, partition: int) -> bool:
-        """Whether an open transaction holds an offset for it."""
+        """Whether an open transaction has a pending offset for this group and partition."""
         return (topic, partition) in self._open.get(group_id, ())
 
     def holds_pending(self, group_id: str) -> bool:
-        """Whether an open transaction holds an offset of the group."""
+        """Whether an open transaction has any pending offset for the group."""
         return group_id in self._open
 
     def places(self, group_id: str) -> Iterator[Place]:
@@ -147,19 +159,19 @@ class OffsetTable:
                 yield group_id, topic, partition
 
     def group_ids(self) -> list[str]:
-        """Groups with an offset, pending or not."""
+        """The groups that have a committed or pending offset."""
         return [*self._groups, *(each for each in self._open if each not in self._groups)]
 
     def count_at_most(self, group_id: str) -> int:
-        """An upper bound on a group's offsets: a key both committed and pending counts twice."""
+        """An upper bound on a group's number of offsets. A key that is also pending counts twice."""
         return self.count_of(group_id) + len(self._open.get(group_id, ()))
 
     def topics_of(self, group_id: str) -> set[str]:
-        """Topics for which a group has an offset, pending or not."""
+        """The topics for which a group has a committed or pending offset."""
         return {*self._groups.get(group_id, ()), *(t for t, _ in self._open.get(group_id, ()))}
 
     def partitions_of(self, group_id: str, topic: str) -> list[int]:
-        """The partitions of one topic for which a group has an offset, pending or not."""
+        """The partitions of one topic for which a group has a committed or pending offset."""
         partitions = dict.fromkeys(self._groups.get(group_id, {}).get(topic, ()))
         partitions |= {p: None for t, p in self._open.get(group_id, ()) if t == topic}
         return list(partitions)
@@ -167,8 +179,12 @@ class OffsetTable:
     def has_stale_offset(
         self, place: Place, ids: Collection[bytes] | None, end_offset: int
     ) -> bool:
-        """Whether the key has an offset for one of these topic ids (None: any), and none that was
-        written at or after `end_offset`."""
+        """Whether a deletion that began at the log offset `end_offset` should remove this key.
+
+        The key must have a committed or pending offset for one of the topic ids in `ids`, or for
+        any id if `ids` is None. It must also have no offset that was written at or after
+        `end_offset`.
+        """
         group_id, topic, partition = place
         committed = self.get(group_id, topic, partition)
         found = [] if committed is None else [committed]
@@ -184,8 +200,11 @@ class OffsetTable:
         self, group_id: str, commits: Iterable[tuple[str, int, str]], *, pending: bool
     ) -> None:
         """Raise `KafkaError` unless these commits (topic, partition, metadata) fit the memory
-        limit. Replacing an offset is free, unless its metadata grows or it is one of many
-        `pending`."""
+        limit.
+
+        Replacing an existing offset needs no memory unless its metadata grows. If the commits are
+        `pending`, replacements are free only up to `PENDING_SPARE_BYTES`.
+        """
         total = excess = 0
         replacing = pending
         for topic, partition, metadata in commits:
@@ -247,8 +266,10 @@ class OffsetTable:
             self.replace_metadata(before, committed.metadata)
 
     def place(self, group_id: str, topic: str) -> dict[int, Committed]:
-        """The offsets of a group for a topic, created if missing. The caller must add an offset at
-        once, intern its fields and call `added`."""
+        """Return a group's offsets for a topic, by partition, creating the mapping if needed.
+
+        The caller must then add an offset immediately, intern its fields and call `added`.
+        """
         topics = self._groups.get(group_id)
         if topics is None:
             topics = self._groups[group_id] = {}
@@ -260,7 +281,7 @@ class OffsetTable:
         return partitions
 
     def added(self, count: int) -> None:
-        """Count new offsets."""
+        """Count `count` new offsets, and charge their memory."""
         self._count += count
         self.account.add(count * OFFSET_BYTES)
 
@@ -307,7 +328,10 @@ class OffsetTable:
             self._close(producer_id, place)
 
     def end_transaction(self, producer_id: int, *, commit: bool) -> None:
-        """Apply a producer's marker. Of a pending and a committed offset, the later record wins."""
+        """Commit or discard a producer's pending offsets when its transaction marker is replayed.
+
+        A pending offset replaces a committed one only if its record is later in the log.
+        """
         for place, committed in self._pending.pop(producer_id, {}).items():
             self._close(producer_id, place)
             self._charge_pending(-1, place, committed)

@@ -1,6 +1,7 @@
 """Writes tombstones for the offsets of deleted topics and large groups, in small batches.
 
-Offsets committed in the meantime are kept, because the topic or group may have been recreated.
+Offsets that are committed after the deletion began are kept, because the topic or group may have
+been recreated.
 """
 
 from __future__ import annotations
@@ -20,13 +21,17 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.state import GroupsState
 
 AT_ONCE: Final = 100
-"""How many tombstones one decision writes: about a millisecond."""
+"""How many tombstones one step writes. They take about a millisecond."""
 SCANNED_AT_ONCE: Final = 1_000
-"""How many groups and offsets one decision scans."""
+"""How many groups and offsets one step scans."""
 
 
 class OffsetTombstones:
-    """One shard's queue of deletions. `end_offset` is the log's end at the time of the deletion."""
+    """One shard's queue of topics and groups whose offsets are to be deleted.
+
+    The methods' `end_offset` is the shard's log end offset at the time of the deletion. Offsets
+    that are written from there on are kept.
+    """
 
     def __init__(self, state: GroupsState) -> None:
         self._state = state
@@ -36,7 +41,7 @@ class OffsetTombstones:
         return bool(self._work)
 
     def add_topics(self, topics: Iterable[tuple[str, bytes]], end_offset: int) -> None:
-        """Queue the offsets of deleted topics (name, id)."""
+        """Queue the deletion of the offsets of deleted topics, given as (name, id)."""
         ids: dict[str, set[bytes]] = {}
         for name, topic_id in topics:
             ids.setdefault(name, {ZERO}).add(topic_id)
@@ -47,8 +52,10 @@ class OffsetTombstones:
         self._work.append((self._group(group_id, ticket, end_offset), ticket))
 
     def step(self) -> tuple[Effects, bool]:
-        """The next tombstones, and whether a request waits for them. The effects must be applied
-        before any other decision."""
+        """Return the next tombstones, and whether a DeleteGroups request asked for them.
+
+        The effects must be applied before the shard makes any other decision.
+        """
         work, ticket = self._work[0]
         effects = next(work, None)
         if effects is None or effects.replies:
@@ -79,8 +86,11 @@ class OffsetTombstones:
         yield effects
 
     def _group(self, group_id: str, ticket: Ticket, end_offset: int) -> Iterator[Effects]:
-        """Delete the group last, so that a client can retry after an error. A group that has gained
-        members or offsets since the first step counts as new, and is kept."""
+        """Yield the effects that delete a group's offsets, and finally the group itself.
+
+        The group goes last so that a client can retry after an error. A group that has gained
+        members or offsets since the first step counts as a new group, and is kept.
+        """
         groups, offsets = self._state.groups, self._state.offsets
         group = groups.get(group_id)
         error = ErrorCode.GROUP_ID_NOT_FOUND if group is None else group.check_delete
@@ -112,7 +122,7 @@ class OffsetTombstones:
         yield effects.reply(ticket, deleted(group_id, ErrorCode.NONE))
 
     def _places(self, group_id: str, topics: Iterable[str]) -> Iterator[Place]:
-        """The keys of a group's offsets, which may change during the iteration."""
+        """Yield the keys of a group's offsets for these topics. The table may change meanwhile."""
         for topic in topics:
             for partition in self._state.offsets.partitions_of(group_id, topic):
                 yield group_id, topic, partition

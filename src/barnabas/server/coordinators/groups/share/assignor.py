@@ -1,7 +1,8 @@
-"""The `simple` assignor: every partition has a member, every member a partition, in even numbers.
+"""The `simple` assignor of share groups, which spreads partitions evenly over the members.
 
-With more members than partitions, each partition is shared by the same number of members. Members keep
-their partitions where the balance allows it.
+Every partition gets at least one member, and every member at least one partition. With more members
+than partitions, each partition is shared by the same number of members. Members keep their previous
+partitions where the balance allows it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ def assign(
     assignable: Assignment,
     previous: Mapping[str, Assignment],
 ) -> dict[str, Assignment]:
-    """Each member's target. `subscriptions` holds topic ids by member id."""
+    """Compute each member's target assignment from the `assignable` partitions.
+
+    `subscriptions` has the topic ids that each member subscribes to, and `previous` has its last
+    target.
+    """
     # Topics with the same subscribers are balanced together.
     pools: dict[tuple[str, ...], list[TopicIdPartition]] = {}
     member_ids = sorted(subscriptions)
@@ -45,6 +50,11 @@ def _spread(
     partitions: Sequence[TopicIdPartition],
     previous: Mapping[str, Assignment],
 ) -> Iterator[tuple[str, TopicIdPartition]]:
+    """Return (member, partition) pairs for partitions that have the same subscribers.
+
+    Each partition goes to `sharing` members. Members first keep their previous partitions up to an
+    even share, and the remaining partitions go to the least loaded members.
+    """
     sharing = -(-len(members) // len(partitions))
     least, extra = divmod(sharing * len(partitions), len(members))
     vacant = Counter(dict.fromkeys(partitions, sharing))

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 
 def outline(state: GroupsState, group_id: str) -> tuple[DescribedGroup, Iterator[Member]]:
-    """A group without its members, and a lazy description of those. Raises `KafkaError`."""
+    """Return a group's description without members, and an iterator that describes its members.
+
+    Raises `KafkaError` if there is no such share group.
+    """
     group = find_group(state, group_id)
     described = DescribedGroup(
         group_id=group_id,

@@ -1,4 +1,32 @@
-"""A share group and its members."""
+"""A share group (KIP-932): its members, its target assignment and its initialised partitions.
+
+Several members of a share group may consume the same partition. A member therefore never has to
+revoke a partition before another member gets it, and the group has only two states: EMPTY without
+members, and STABLE with members.
+
+Three epochs track a change of the assignment, as in a consumer group. Heartbeats advance them
+(`heartbeat.py`), except that an expired session also increases the group epoch.
+
+| Epoch              | Advances when                                                          |
+|--------------------|------------------------------------------------------------------------|
+| `epoch`            | A member joins, leaves or changes its subscription                     |
+|                    | The subscribed topics change, or new partitions have been initialised  |
+|                    | The group's start offsets are reset                                    |
+| `assignment_epoch` | A heartbeat finds it behind `epoch`, and computes new `targets`        |
+| A member's `epoch` | Its heartbeat finds it behind, and the member gets its entire target   |
+
+`stale` is set whenever the group may be out of date with the cluster's topics. It saves the other
+heartbeats from comparing the two.
+
+Invariants:
+
+- Only partitions in `partitions.initialized` are assigned, so a member never fetches a partition
+  for which the share coordinator has no state.
+- A group cannot be deleted while `partitions` names any topic, because its state in the share
+  coordinator would be left behind.
+- Requests only write records, and `replay.py` applies them. A failed write therefore needs no
+  rollback.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +68,7 @@ class ShareGroupState(Enum):
 
 
 class ShareMember(NamedTuple):
-    """One member."""
+    """One member of a share group. `names` are the topics that it subscribes to."""
 
     member_id: str
     rack_id: str | None = None
@@ -53,13 +81,16 @@ class ShareMember(NamedTuple):
 
     @property
     def client_bytes(self) -> int:
-        """The estimated memory of its ids and its subscription."""
+        """The estimated memory of the member's ids and subscription."""
         names = sum(NAME_BYTES + text_bytes(name) for name in self.names)
         return ids_bytes(self.member_id, self.rack_id, self.client_id) + names
 
 
 class StatePartitions(NamedTuple):
-    """The partitions for which the share coordinator has state of a group, or may have."""
+    """The partitions for which the share coordinator has, or may have, state for a group.
+
+    `partitions.py` explains the three stages. `names` has each topic's name, by topic id.
+    """
 
     names: Mapping[bytes, str] = MappingProxyType({})
     initializing: Assignment = NOTHING
@@ -68,12 +99,12 @@ class StatePartitions(NamedTuple):
 
     @property
     def topic_ids(self) -> list[bytes]:
-        """All topics that appear in it."""
+        """The sorted ids of all topics that are initialising, initialised or being deleted."""
         return sorted({*self.initializing, *self.initialized, *self.deleting})
 
     @property
     def weight(self) -> int:
-        """Its estimated memory."""
+        """The estimated memory of the listed partitions."""
         return assignment_bytes(self.initializing) + assignment_bytes(self.initialized)
 
 
@@ -98,7 +129,7 @@ class SessionTimer(ExtensionTimer):
 
 
 class ShareGroup(ExtensionGroup):
-    """One share group. Only replay changes it, except for `stale`."""
+    """One share group. Only replay changes its state, except for the `stale` flag."""
 
     kind = protocol_type = SHARE
 
@@ -117,22 +148,28 @@ class ShareGroup(ExtensionGroup):
 
     @property
     def members(self) -> Mapping[str, ShareMember]:
-        """By member id."""
+        """The group's members, by member id."""
         return self._members
 
     @property
     def state(self) -> ShareGroupState:
-        """Stable if it has members."""
+        """The group's state: stable if it has members, and empty otherwise."""
         return ShareGroupState.STABLE if self._members else ShareGroupState.EMPTY
 
     @property
     def stored_bytes(self) -> int:
-        """The memory that stays when all members have left. It counts like committed offsets."""
+        """The memory that the group still takes when all its members have left.
+
+        It is charged to the memory limit of committed offsets.
+        """
         return GROUP_BYTES + text_bytes(self.group_id) + self.partitions.weight
 
     @property
     def check_delete(self) -> ErrorCode:
-        """GROUP_DELETION_FAILED means that its state in the share coordinator must go first."""
+        """The error that DeleteGroups returns for this group; NONE if it may be deleted.
+
+        GROUP_DELETION_FAILED means that its state in the share coordinator must be deleted first.
+        """
         if not self._members and self.partitions.topic_ids:
             return ErrorCode.GROUP_DELETION_FAILED
         return super().check_delete
@@ -163,35 +200,37 @@ class ShareGroup(ExtensionGroup):
             self.derived_bytes += assignment_bytes(target)
 
     def subscriptions(self) -> dict[str, frozenset[str]]:
-        """See `ExtensionGroup`."""
+        """The topic names that each member subscribes to, by member id."""
         return {member_id: each.names for member_id, each in self._members.items()}
 
     def topics_changed(self, names: Set[str]) -> None:
-        """See `ExtensionGroup`."""
+        """Mark the group as `stale` if it subscribes to any of these topics."""
         self.stale = self.stale or not names.isdisjoint(self.subscribers)
 
     def restart_member(
         self, state: GroupsState, member_id: str, effects: Effects, now: Now
     ) -> None:
-        """Start the member's session timeout again."""
+        """Restart the member's session timer."""
         session_ms = state.configs(self.group_id).get(SESSION_MS, state.settings.share.session_ms)
         effects.set_timer(SessionTimer(self.group_id, member_id), now.monotonic + session_ms)
 
     def write_departure(self, effects: Effects, member_id: str) -> None:
-        """Write the records that remove a member."""
+        """Write the records that remove a member and bump the group epoch."""
         records.delete_member(effects, self.group_id, member_id)
         records.write_epoch(effects, self.group_id, self.epoch + 1, self.metadata_hash)
         effects.cancel_timer(SessionTimer(self.group_id, member_id))
 
     def write_tombstones(self, effects: Effects) -> None:
-        """See `ExtensionGroup`."""
+        """Write the records that delete the group."""
         records.delete_group(effects, self.group_id)
 
 
 def find_group(state: GroupsState, group_id: str, *, create: bool = False) -> ShareGroup:
-    """The share group of this id. With `create`, an unused id gives a group that is not stored yet.
+    """Return the share group with this id.
 
-    Raises `KafkaError` GROUP_ID_NOT_FOUND, or COORDINATOR_NOT_AVAILABLE at the memory limit.
+    With `create`, an unused id returns a new group, which is stored only when its records are
+    replayed. Raises `KafkaError` GROUP_ID_NOT_FOUND, or COORDINATOR_NOT_AVAILABLE at the memory
+    limit.
     """
     group = state.groups.get(group_id)
     if isinstance(group, ShareGroup):

@@ -1,4 +1,7 @@
-"""ShareGroupHeartbeat: join, stay, leave, and receive an assignment."""
+"""Handles ShareGroupHeartbeat, with which members join, stay alive, leave and get partitions.
+
+`group.py` explains the epochs that a heartbeat advances.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ LEAVING: Final = -1
 HEARTBEAT_MS: Final = "share.heartbeat.interval.ms"
 ASSIGNMENT_MS: Final = "share.assignment.interval.ms"
 SOON_MS: Final = 200
-"""The heartbeat interval while an assignment is on its way, so that a new member starts at once."""
+"""The heartbeat interval while a member waits for an assignment, so that it can start promptly."""
 
 
 def check_request(request: ShareGroupHeartbeatRequest) -> None:
@@ -59,7 +62,7 @@ def heartbeat(
     effects: Effects,
     now: Now,
 ) -> ShareGroupHeartbeatResponse:
-    """Decide a heartbeat that passed `check_request`. Raises `KafkaError`."""
+    """Handle a heartbeat that has passed `check_request`. Raises `KafkaError`."""
     group_id, member_id = request.group_id, request.member_id
     group = find_group(state, group_id, create=request.member_epoch == JOINING)
     old = _find_member(state, group, request)
@@ -135,7 +138,10 @@ def _follow_topics(
     *,
     resubscribed: bool,
 ) -> int:
-    """Record new partitions, and raise the epoch if the assignment is outdated. Returns the epoch."""
+    """Compare the group with the cluster's topics, and return the resulting group epoch.
+
+    New partitions are recorded as initialising. The epoch is bumped if the assignment is outdated.
+    """
     written = len(effects.records)
     names = frozenset().union(*_subscriptions(group, member).values())
     facts = [state.topics.by_name(name) for name in sorted(in_both(state.topics.names(), names))]
@@ -146,14 +152,17 @@ def _follow_topics(
     if resubscribed or metadata_hash != group.metadata_hash or _has_unassigned(group, wanted):
         epoch += 1
         records.write_epoch(effects, group.group_id, epoch, metadata_hash)
-    # It stays stale until a heartbeat finds nothing to write, because a write may fail.
+    # A write may fail, so the group stays stale until a heartbeat finds nothing to write.
     group.stale = len(effects.records) > written
     return epoch
 
 
 def _awaited(group: ShareGroup, topics: Iterable[TopicMetadataView]) -> list[bytes]:
-    """The topics that were created, or created again, after the group subscribed to their names.
-    All their records are newer than the subscription, so `latest` must skip none."""
+    """The ids of topics that were created or recreated after the group subscribed to their names.
+
+    All their records are newer than the subscription, so the group must not skip any of them, even
+    if its share.auto.offset.reset is `latest`.
+    """
     old = group.partitions
     names = {*group.subscribers, *(old.names[each] for each in old.initialized)}
     return [
@@ -162,7 +171,10 @@ def _awaited(group: ShareGroup, topics: Iterable[TopicMetadataView]) -> list[byt
 
 
 def _has_unassigned(group: ShareGroup, wanted: Assignment) -> bool:
-    """Whether a partition was initialized after the last assignment, and none is outstanding."""
+    """Whether some initialised partition is in no member's target.
+
+    Returns False if a new assignment is already due.
+    """
     if group.epoch > group.assignment_epoch:
         return False
     missing = {t: set(each) for t, each in group.partitions.initialized.items() if t in wanted}
@@ -173,7 +185,7 @@ def _has_unassigned(group: ShareGroup, wanted: Assignment) -> bool:
 
 
 def _may_assign(state: GroupsState, group: ShareGroup, now: Now) -> bool:
-    """Assignments are an interval apart (KIP-1263), unless the last one assigned nothing."""
+    """Whether the assignment interval (KIP-1263) has passed, or the last assignment was empty."""
     interval_ms = state.configs(group.group_id).get(
         ASSIGNMENT_MS, state.settings.share.assignment_ms
     )

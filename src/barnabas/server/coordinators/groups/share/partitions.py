@@ -1,7 +1,18 @@
-"""Tracks which partitions of a group have state in the share coordinator.
+"""Tracks which partitions of a share group have state in the share coordinator.
 
-Each change has two records: the intent before the share coordinator is asked, and the result after.
-State is therefore never left behind unrecorded, and a partition is assigned only once it has state.
+That state is in another log, often on another node, so it cannot change atomically with the group.
+Each change therefore has two records in the group: the intent, written before the request to the
+share coordinator, and the result, written after it. `server/share/offsets.py` sends the requests.
+
+| Function             | Effect on the group's `StatePartitions`           |
+|----------------------|---------------------------------------------------|
+| `write_initializing` | Adds new partitions to `initializing`             |
+| `write_initialized`  | Moves them from `initializing` to `initialized`   |
+| `begin_deletion`     | Moves a topic from both of those to `deleting`    |
+| `write_deleted`      | Removes the topic from `deleting`                 |
+
+So the share coordinator never has state that the group does not list, even after a crash. A
+partition is assigned only once it is in `initialized`.
 """
 
 from __future__ import annotations
@@ -31,10 +42,13 @@ def write_initializing(
     effects: Effects,
     awaited: Iterable[bytes] = (),
 ) -> None:
-    """Record the `wanted` partitions that have no state yet, and forget deleted topics.
+    """Record the `wanted` partitions that have no state yet as initialising.
 
-    `awaited` topics are recorded as initialized with no partitions. All their partitions then count
-    as added ones and start at offset 0, also after a change of coordinator.
+    Topics that were deleted are dropped from the group's list.
+
+    `awaited` has the topics that were created after the group subscribed to them. They are recorded
+    as initialised with no partitions. All their partitions then count as added to an existing
+    topic, and so start at offset 0, even after a change of coordinator.
 
     Raises `KafkaError` at the memory limit.
     """
@@ -56,7 +70,7 @@ def write_initializing(
 def write_initialized(
     state: GroupsState, group_id: str, done: Assignment, effects: Effects
 ) -> None:
-    """Record that the share coordinator has initialized these partitions."""
+    """Record that the share coordinator has initialised these partitions."""
     old = find_group(state, group_id).partitions
     left = _minus(old.initializing, done)
     if left != old.initializing:
@@ -66,7 +80,10 @@ def write_initialized(
 
 
 def begin_reset(state: GroupsState, group_id: str, wanted: Assignment, effects: Effects) -> int:
-    """Prepare new start offsets, creating the group if needed. Returns their state epoch."""
+    """Record the intent to reset an empty group's start offsets. The group is created if needed.
+
+    Returns the state epoch to send to the share coordinator, which is the new group epoch.
+    """
     group = _empty_group(state, group_id, create=True)
     records.write_epoch(effects, group_id, group.epoch + 1, group.metadata_hash)
     write_initializing(state, group, wanted, effects)
@@ -76,7 +93,10 @@ def begin_reset(state: GroupsState, group_id: str, wanted: Assignment, effects: 
 def begin_deletion(
     state: GroupsState, group_id: str, topic_ids: Iterable[bytes] | None, effects: Effects
 ) -> list[bytes]:
-    """Mark these topics, or all, for deletion. Returns those of them that the group knows."""
+    """Mark these topics of an empty group for deletion, or all its topics if `topic_ids` is None.
+
+    Returns the marked topics. Topics that the group does not know are left out.
+    """
     old = _empty_group(state, group_id, create=False).partitions
     doomed = set(old.topic_ids)
     if topic_ids is not None:

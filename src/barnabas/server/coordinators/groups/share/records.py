@@ -55,12 +55,12 @@ if TYPE_CHECKING:
 
 
 def write_epoch(effects: Effects, group_id: str, epoch: int, metadata_hash: int) -> None:
-    """The group's epoch."""
+    """Write the group's epoch and the hash of its topics' metadata."""
     effects.write(ShareGroupMetadataKey(group_id), ShareGroupMetadataValue(epoch, metadata_hash))
 
 
 def write_member(effects: Effects, group_id: str, member: ShareMember) -> None:
-    """A member's identity and subscription."""
+    """Write a member's identity and subscription."""
     value = ShareGroupMemberMetadataValue(
         member.rack_id, member.client_id, member.client_host, sorted(member.names)
     )
@@ -68,27 +68,27 @@ def write_member(effects: Effects, group_id: str, member: ShareMember) -> None:
 
 
 def write_current(effects: Effects, group_id: str, member: ShareMember) -> None:
-    """A member's epochs and assignment."""
+    """Write a member's epochs and current assignment."""
     topics = [TopicPartitions(topic, sorted(each)) for topic, each in member.assigned.items()]
     value = ShareGroupCurrentMemberAssignmentValue(member.epoch, member.previous_epoch, 0, topics)
     effects.write(ShareGroupCurrentMemberAssignmentKey(group_id, member.member_id), value)
 
 
 def write_target(effects: Effects, group_id: str, member_id: str, target: Assignment) -> None:
-    """A member's target assignment."""
+    """Write a member's target assignment."""
     topics = [TopicPartition(topic, sorted(each)) for topic, each in target.items()]
     key = ShareGroupTargetAssignmentMemberKey(group_id, member_id)
     effects.write(key, ShareGroupTargetAssignmentMemberValue(topics))
 
 
 def write_assignment_epoch(effects: Effects, group_id: str, epoch: int, wall_ms: int) -> None:
-    """The epoch and time of the target assignment."""
+    """Write the epoch and the time of the target assignment."""
     key = ShareGroupTargetAssignmentMetadataKey(group_id)
     effects.write(key, ShareGroupTargetAssignmentMetadataValue(epoch, wall_ms))
 
 
 def write_partitions(effects: Effects, group_id: str, partitions: StatePartitions) -> None:
-    """Which partitions have state in the share coordinator."""
+    """Write which of the group's partitions have state in the share coordinator."""
     names = partitions.names
 
     def infos(of: Assignment) -> list[TopicPartitionsInfo]:
@@ -103,14 +103,14 @@ def write_partitions(effects: Effects, group_id: str, partitions: StatePartition
 
 
 def delete_member(effects: Effects, group_id: str, member_id: str) -> None:
-    """A member's tombstones, in the order that Kafka's replay requires."""
+    """Write a member's tombstones, in the order that Kafka's replay requires."""
     effects.write(ShareGroupCurrentMemberAssignmentKey(group_id, member_id), None)
     effects.write(ShareGroupTargetAssignmentMemberKey(group_id, member_id), None)
     effects.write(ShareGroupMemberMetadataKey(group_id, member_id), None)
 
 
 def delete_group(effects: Effects, group_id: str) -> None:
-    """An empty group's tombstones, in the order that Kafka's replay requires."""
+    """Write an empty group's tombstones, in the order that Kafka's replay requires."""
     effects.write(ShareGroupTargetAssignmentMetadataKey(group_id), None)
     effects.write(ShareGroupStatePartitionMetadataKey(group_id), None)
     effects.write(ShareGroupMetadataKey(group_id), None)

@@ -55,14 +55,15 @@ class _TopicPartitions(Protocol):
 
 
 def replay_share(state: GroupsState, record: AnyRecord) -> None:
-    """Apply a record of types 10 to 15."""
+    """Apply a share group record (types 10 to 15)."""
     key, value = record.key, record.value
     group_id: str = getattr(key, "group_id", "")
     group = state.groups.get(group_id)
     if isinstance(group, ShareGroup):
         before = group.stored_bytes
     else:
-        # Compaction may have removed the tombstone of an earlier group that only stored offsets.
+        # Replace an empty classic group with this id. It is an earlier group that only stored
+        # offsets, and compaction may have removed its tombstone.
         leftover = isinstance(group, ClassicGroup) and not group.members
         if value is None or not (group is None or leftover):
             return
@@ -116,7 +117,10 @@ def _apply(group: ShareGroup, member_id: str, value: Message) -> None:
 
 
 def _remove(group: ShareGroup, key: Message) -> None:
-    """The other tombstones are always followed by the one of their member or group."""
+    """Apply the tombstone of a member, of its target, or of the group's partition list.
+
+    Other tombstones are ignored, because that of their member or group always follows them.
+    """
     match key:
         case ShareGroupMemberMetadataKey():
             group.set_member(key.member_id, None)

@@ -1,7 +1,8 @@
-"""The sticky assignor: balance first, and within that, tasks stay where their state is.
+"""The sticky task assignor. It balances first, and within that keeps tasks where their state is.
 
-Members' counts of active tasks differ by at most one, and so do their counts of stateful ones. The copies
-of a task are in different processes, with different values of the rack-aware tags where possible.
+Members' counts of active tasks differ by at most one, and so do their counts of stateful active
+tasks. The active and standby copies of a task are in different processes. Where possible, those
+processes also have different values for the rack-aware tags.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ from typing import Final, NamedTuple
 from barnabas.server.coordinators.groups.streams.member import Task, Tasks
 
 PROCESSES_TRIED: Final = 32
-"""How many of the least loaded processes are searched for one with different tags."""
+"""How many of the least loaded processes are searched for one whose rack-aware tags differ."""
 
 
 class Candidate(NamedTuple):
-    """A member, as the assignor sees it."""
+    """The assignor's input for one member. `previous` is its last target assignment."""
 
     process_id: str
     previous: Tasks
     offsets: Mapping[Task, int]
-    """How far the state on its disk has got, for the tasks of which it has any."""
+    """The changelog position of each task for which the member has state on disk."""
     rack: frozenset[tuple[str, str]] = frozenset()
-    """Its rack-aware tags with their values."""
+    """The member's rack-aware tags, as (name, value)."""
 
 
 def assign(
@@ -34,7 +35,7 @@ def assign(
     stateless: Sequence[Task],
     standbys: int,
 ) -> dict[str, Tasks]:
-    """The target of each member. There must be at least one."""
+    """Compute the target assignment of each member. `members` must not be empty."""
     plan = _Plan(members)
     plan.place_active(stateful)
     plan.place_active(stateless)
@@ -46,7 +47,11 @@ def assign(
 
 
 class _Plan:
-    """An assignment in the making. `load` counts both kinds of tasks."""
+    """An assignment under construction.
+
+    `load` counts each member's active and standby tasks. `holders` has the members that were given
+    each task, in either role.
+    """
 
     def __init__(self, members: Mapping[str, Candidate]) -> None:
         self.members = dict(sorted(members.items()))
@@ -68,7 +73,7 @@ class _Plan:
         self.on_disk = {task: [m for _, m in sorted(found)] for task, found in on_disk.items()}
 
     def _with_state(self, task: Task) -> list[str]:
-        """The members that have state of a task, the most recent first."""
+        """The members that have state for a task, starting with the most up-to-date one."""
         last = [self.last_active[task]] if task in self.last_active else []
         return last + self.last_standby.get(task, []) + self.on_disk.get(task, [])
 
@@ -78,7 +83,11 @@ class _Plan:
         self.holders.setdefault(task, []).append(member)
 
     def place_active(self, tasks: Sequence[Task]) -> None:
-        """Add active tasks, so that every member has `share` or one more."""
+        """Assign active tasks so that the members' loads differ by at most one.
+
+        A task goes to its previous member if that has capacity, then to a member or process that
+        has its state, and otherwise to the least loaded member.
+        """
         share, extra = divmod(sum(self.load.values()) + len(tasks), len(self.members))
         extra -= sum(load > share for load in self.load.values())
 
@@ -90,7 +99,8 @@ class _Plan:
                     self._give(self.active, member, task)
                     return
 
-        # In this order a member with too many tasks gives up some of each subtopology.
+        # Going by partition first makes a member with too many tasks give up some of each
+        # subtopology.
         for task in sorted(tasks, key=lambda task: (task.partition, task.subtopology)):
             if task in self.last_active:
                 offer(task, [self.last_active[task]])
@@ -137,14 +147,20 @@ class _Plan:
                 heappush(heap, (loads[process] / len(threads), process))
 
     def _shared_tags(self, member: str, task: Task) -> int | None:
-        """How many tags a member shares with the task's holders. None if its process is one."""
+        """Count the rack-aware tags that a member shares with the members that hold the task.
+
+        Returns None if one of those members is in the same process.
+        """
         mine, holders = self.members[member], [self.members[m] for m in self.holders[task]]
         if any(each.process_id == mine.process_id for each in holders):
             return None
         return sum(len(mine.rack & each.rack) for each in holders)
 
     def _take_process(self, heap: list[tuple[float, str]], task: Task) -> str:
-        """Pop the least loaded of the processes that share the fewest tags with the holders."""
+        """Pop the best process for a standby of `task` from `heap`, which is ordered by load.
+
+        The best is the least loaded of those that share the fewest tags with the task's holders.
+        """
         popped = []
         fitting: list[tuple[int, tuple[float, str]]] = []
         while heap and len(fitting) < PROCESSES_TRIED and not (fitting and fitting[-1][0] == 0):

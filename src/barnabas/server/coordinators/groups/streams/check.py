@@ -1,4 +1,4 @@
-"""Validation of a StreamsGroupHeartbeat that does not depend on the group's state."""
+"""The checks of a StreamsGroupHeartbeat that do not depend on the group's state."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from barnabas.wire.messages.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest
 
 MAX_ENTRIES: Final = 20_000
-"""The most topics, configs and copartition entries of a topology, and the most tags of a member."""
+"""Limits the total of a heartbeat's tags and its topology's topics, configs and copartitions."""
 MAX_ID_BYTES: Final = 32_767
-"""Group and member ids are strings with a 16-bit length in the keys of records."""
+"""Limits the length of ids. Record keys store group and member ids with a 16-bit length."""
 MAX_SUBTOPOLOGY_ID: Final = 255
 
 
 def check_size(request: StreamsGroupHeartbeatRequest) -> None:
-    """Raise `KafkaError` INVALID_REQUEST if handling the request would stall the node."""
+    """Raise `KafkaError` INVALID_REQUEST if the request is so large that it would stall the node."""
     total = 0
     for count in _entries(request):
         total += count
@@ -44,7 +44,7 @@ def _entries(request: StreamsGroupHeartbeatRequest) -> Iterator[int]:
 
 
 def check_request(request: StreamsGroupHeartbeatRequest) -> None:
-    """Raise `KafkaError` INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY unless it is well-formed."""
+    """Raise `KafkaError` INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY for a malformed request."""
     subtopologies = request.topology.subtopologies if request.topology else []
     if any(each.source_topic_regex for each in subtopologies):
         raise _invalid("Streams groups do not support patterns of source topics.")

@@ -31,7 +31,10 @@ ASSIGNOR: Final = "sticky"
 def outline(
     state: GroupsState, group_id: str
 ) -> tuple[messages.DescribedGroup, Iterator[messages.Member]]:
-    """A group without its members, and a lazy description of those. Raises `KafkaError`."""
+    """Return a group's description without members, and an iterator that describes its members.
+
+    Raises `KafkaError` if there is no such streams group.
+    """
     group = find_group(state, group_id)
     described = messages.DescribedGroup(
         group_id=group_id,
@@ -49,7 +52,7 @@ def outline(
 
 
 def _topology(state: GroupsState, group: StreamsGroup) -> messages.Topology:
-    """Internal topics show their derived partition counts once the topology is ready."""
+    """Describe the topology. Once it is ready, internal topics show their derived partition counts."""
     try:
         layout = group.layout(state)
         counts = layout.partitions if layout.problem is None else {}

@@ -1,4 +1,4 @@
-"""Tells members which instance has which partitions, for interactive queries."""
+"""Builds the list of which instance hosts which partitions, for members' interactive queries."""
 
 from __future__ import annotations
 
@@ -23,9 +23,10 @@ _INT32_MAX: Final = (1 << 31) - 1
 def endpoints_epoch(
     group: StreamsGroup, old: StreamsMember | None, new: StreamsMember, layout: Layout
 ) -> int:
-    """Identifies the endpoints and their partitions once `new` has replaced `old`; 0 for none.
+    """A number that identifies the group's endpoints and their partitions; 0 if there are none.
 
-    Clients only echo it. It is a hash and not a counter, so it needs no record to survive a failover.
+    It is computed as if the member `new` had replaced `old`. Clients only echo the number, so it
+    can be a hash instead of a counter, and it needs no record to survive a failover.
     """
     digest = group.endpoints_digest
     if old != new:

@@ -1,4 +1,38 @@
-"""A streams group: its state, its timers, and who may commit its offsets."""
+"""A streams group (KIP-1071): its state, its timers, and which members may commit offsets.
+
+A streams group works like a consumer group (`consumer/group.py`), but it assigns tasks instead of
+partitions. The first member to join supplies the topology. The *layout* (`topology.py`) is the set
+of tasks and internal topics that follows from the topology and the cluster's current topics.
+
+The group epoch (`epoch`) increases when members, their profiles, the topics or the assignor's
+configs change. `assignment_epoch` is the group epoch for which `targets` was computed. Each member
+then moves to that epoch through its heartbeats (`reconcile.py`).
+
+The group's state is not stored. It is the first one whose condition holds:
+
+| State       | Condition                                                              |
+|-------------|------------------------------------------------------------------------|
+| EMPTY       | The group has no members                                               |
+| NOT_READY   | Topics of the topology are missing, or have the wrong partition counts |
+| ASSIGNING   | The group epoch is ahead of the assignment epoch                       |
+| RECONCILING | Some member has not reached its target                                 |
+| STABLE      | Every member has reached its target                                    |
+
+Three timers act on the group:
+
+- `SessionTimer` removes a member that stops sending heartbeats.
+- `RevocationTimer` removes a member that does not give up its tasks in time.
+- `DelayTimer` computes the first assignment of a group that was empty. The delay lets members that
+  start together get their tasks in one assignment.
+
+Invariants:
+
+- A task is active on at most one member, so its input is never processed by two members at the same
+  time.
+- No two members of one process hold the same task, in any role, because the threads of a process
+  share a state directory.
+- Requests only write records, and `replay.py` applies them. `StreamsGroup` lists the exceptions.
+"""
 
 from __future__ import annotations
 
@@ -53,14 +87,18 @@ class StreamsGroupState(Enum):
 
 
 class TaskOffsets(NamedTuple):
-    """What a member reports about its state: the sums of its changelogs' positions and ends."""
+    """How far a member's state stores have got, as it reports for each task.
+
+    `positions` has the sum of the positions in the task's changelogs, and `ends` the sum of their
+    end offsets.
+    """
 
     positions: Mapping[Task, int] = MappingProxyType({})
     ends: Mapping[Task, int] = MappingProxyType({})
 
     @property
     def weight(self) -> int:
-        """Its estimated memory."""
+        """The estimated memory of the offsets."""
         return TASK_BYTES * (len(self.positions) + len(self.ends))
 
 
@@ -68,10 +106,13 @@ NO_OFFSETS: Final = TaskOffsets()
 
 
 class StreamsGroup(ExtensionGroup):
-    """One streams group. Only replay changes it, except for what Kafka does not store either: the
-    layout, reported offsets and a request to shut down.
+    """One streams group.
 
-    Invariant: `running` and `standing_by` list the members that have a task or are revoking it.
+    Only replay changes it, except for three things that Kafka does not store either: the cached
+    layout, the `offsets` that members report, and a request to shut down (`shutdown_by`).
+
+    Invariant: for each task, `running` lists the members that have it as an active task or are
+    still revoking it. `standing_by` does the same for standby tasks.
     """
 
     kind = protocol_type = "streams"
@@ -83,12 +124,12 @@ class StreamsGroup(ExtensionGroup):
         self.topology = NO_TOPOLOGY
         self.assignment_epoch = FIRST_EPOCH
         self.assignment_ms = 0
-        """When the target was computed; 0 if there has been none since the group was empty."""
+        """The wall time of the last assignment; 0 if none was made since the group was empty."""
         self.targets: dict[str, Tasks] = {}
         self.running: dict[Task, tuple[str, ...]] = {}
         self.standing_by: dict[Task, tuple[str, ...]] = {}
         self.instances: dict[str, str] = {}
-        """The member id of each static member."""
+        """Instance id -> member id, for the static members."""
         self.endpoints_digest = 0
         self.offsets: dict[str, TaskOffsets] = {}
         self.shutdown_by: str | None = None
@@ -98,7 +139,7 @@ class StreamsGroup(ExtensionGroup):
 
     @property
     def members(self) -> Mapping[str, StreamsMember]:
-        """By member id."""
+        """The group's members, by member id."""
         return self._members
 
     @property
@@ -108,7 +149,7 @@ class StreamsGroup(ExtensionGroup):
 
     @property
     def state(self) -> StreamsGroupState:
-        """See `ExtensionGroup`."""
+        """The group's state, derived from its members, topology and epochs."""
         if not self._members:
             return StreamsGroupState.EMPTY
         if self.metadata.validated_topology_epoch != self.topology.epoch:
@@ -125,16 +166,19 @@ class StreamsGroup(ExtensionGroup):
 
     @property
     def may_expire(self) -> bool:
-        """See `ExtensionGroup`."""
+        """Whether the group may be deleted once its offsets expire, which needs it to be empty."""
         return not self._members
 
     @property
     def replaceable(self) -> bool:
-        """A stopped application may go back to the classic protocol."""
+        """Whether a classic group may replace this one, so that a stopped application can go back."""
         return not self._members
 
     def layout(self, state: GroupsState, topology: Topology | None = None) -> Layout:
-        """The layout of the group's topology, or of one that is not stored yet. Raises `KafkaError`."""
+        """The layout of the group's topology, or of a `topology` that is not stored yet.
+
+        Raises `KafkaError` if the topology is invalid for the cluster's topics.
+        """
         topology = topology or self.topology
         if topology is self.topology and self._layout is not None:
             return self._layout
@@ -168,7 +212,7 @@ class StreamsGroup(ExtensionGroup):
             self.instances[member.profile.instance_id] = member_id
 
     def _count(self, member: StreamsMember, sign: int) -> None:
-        """Add a member to the sums and indexes (1), or take it out (-1)."""
+        """Add a member to the group's totals and indexes (`sign` 1), or remove it (`sign` -1)."""
         has, revoking = member.assigned, member.revoking
         self.client_bytes += sign * member.client_bytes
         self.derived_bytes += sign * TASK_BYTES * (has.size + revoking.size)
@@ -191,22 +235,22 @@ class StreamsGroup(ExtensionGroup):
             self.derived_bytes += TASK_BYTES * target.size
 
     def set_offsets(self, member_id: str, offsets: TaskOffsets | None) -> None:
-        """Keep what a member has reported. None removes it."""
+        """Store the task offsets that a member has reported. None removes them."""
         self.derived_bytes -= self.offsets.pop(member_id, NO_OFFSETS).weight
         if offsets is not None:
             self.offsets[member_id] = offsets
             self.derived_bytes += offsets.weight
 
     def subscriptions(self) -> dict[str, frozenset[str]]:
-        """See `ExtensionGroup`."""
+        """The topics that each member reads, which are the topology's input topics for all of them."""
         return dict.fromkeys(self._members, frozenset(self.topology.readers))
 
     def is_subscribed(self, topic: str) -> bool:
-        """See `ExtensionGroup`."""
+        """Whether the group has members and its topology reads the topic."""
         return bool(self._members) and topic in self.topology.readers
 
     def topics_changed(self, names: Set[str]) -> None:
-        """See `ExtensionGroup`."""
+        """Drop the cached layout if the topology uses any of these topics."""
         if not self.topology.required.isdisjoint(names):
             self._layout = None
 
@@ -219,7 +263,11 @@ class StreamsGroup(ExtensionGroup):
         version: int,
         transactional: bool,
     ) -> ErrorCode:
-        """An earlier epoch is accepted for tasks that the member has run since then (KIP-1251)."""
+        """Check that a member may commit offsets for these partitions with this epoch.
+
+        An epoch older than the member's is accepted if the member has run the partitions' tasks
+        since that epoch (KIP-1251).
+        """
         if epoch < 0 and not self._members:
             return ErrorCode.NONE
         if transactional and epoch == -1 and not member_id:
@@ -242,7 +290,7 @@ class StreamsGroup(ExtensionGroup):
         return ErrorCode.STALE_MEMBER_EPOCH
 
     def check_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
-        """An OffsetFetch names no member, or a member with its current epoch."""
+        """Check an OffsetFetch: it must name no member, or a member with its current epoch."""
         if member_id is None and epoch < 0:
             return ErrorCode.NONE
         member = self._members.get(member_id or "")
@@ -253,7 +301,7 @@ class StreamsGroup(ExtensionGroup):
     def restart_member(
         self, state: GroupsState, member_id: str, effects: Effects, now: Now
     ) -> None:
-        """See `ExtensionGroup`."""
+        """Restart a member's timers after a load, and the group's initial delay if it is pending."""
         settings, member = settings_of(state, self.group_id), self._members[member_id]
         effects.set_timer(
             SessionTimer(self.group_id, member_id), now.monotonic + settings.session_ms
@@ -271,7 +319,7 @@ class StreamsGroup(ExtensionGroup):
         effects.cancel_timer(RevocationTimer(self.group_id, member_id))
 
     def write_departure(self, effects: Effects, member_id: str) -> None:
-        """Remove a member, and start a new epoch."""
+        """Write the records that remove a member and bump the group epoch."""
         self.write_removal(effects, member_id)
         metadata = copy(self.metadata)
         metadata.epoch += 1
@@ -281,7 +329,7 @@ class StreamsGroup(ExtensionGroup):
             effects.cancel_timer(DelayTimer(self.group_id))
 
     def write_tombstones(self, effects: Effects) -> None:
-        """See `ExtensionGroup`."""
+        """Write the records that delete the group."""
         records.delete_group(effects, self.group_id)
 
 
@@ -336,11 +384,11 @@ class DelayTimer(ExtensionTimer):
     group_id: str
 
     def expired(self, state: GroupsState, effects: Effects, now: Now) -> None:
-        """Compute the assignment."""
+        """Compute the first assignment, unless the group is empty or already has one."""
         group = state.groups.get(self.group_id)
         if isinstance(group, StreamsGroup) and group.members and group.unassigned:
             try:
                 layout = group.layout(state)
             except KafkaError:
-                layout = Layout(0)  # no tasks; heartbeats report the error
+                layout = Layout(0)  # assign no tasks; heartbeats will report the error
             write_targets(group, group.members, layout, group.metadata, effects, now)

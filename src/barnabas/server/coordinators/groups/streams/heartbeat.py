@@ -1,4 +1,8 @@
-"""StreamsGroupHeartbeat: join, stay, leave, and receive tasks."""
+"""Handles StreamsGroupHeartbeat, with which members join, stay alive, leave and get tasks.
+
+`group.py` explains the epochs that a heartbeat advances. A *layout* is the set of tasks and
+internal topics that a topology needs (`topology.py`).
+"""
 
 from __future__ import annotations
 
@@ -74,14 +78,18 @@ class Heartbeat(NamedTuple):
 
 
 def refuse(error: ErrorCode, text: str | None = None) -> StreamsGroupHeartbeatResponse:
-    """An error response."""
+    """A StreamsGroupHeartbeat error response."""
     return StreamsGroupHeartbeatResponse(error_code=error, error_message=text)
 
 
 def decide(
     state: GroupsState, heartbeat: Heartbeat, ticket: Ticket, now: Now
 ) -> tuple[Effects, Layout | None]:
-    """Handle a heartbeat. The caller creates the topics that the returned layout is missing."""
+    """Handle a heartbeat. Returns its effects and the group's layout.
+
+    The caller must create the internal topics in the layout's `missing`. The layout is None after
+    an error, or if the member leaves.
+    """
     request, effects = heartbeat.request, Effects()
     try:
         if request.member_epoch < JOINING:
@@ -99,9 +107,10 @@ def decide(
 
 
 class _Decision:
-    """One heartbeat of a member that joins or stays. The group is still as it was before.
+    """The handling of one heartbeat from a member that joins or stays in the group.
 
-    `stored` is the member as the group has it, and `member` as it will be.
+    The group does not reflect this heartbeat until its records are replayed. So `stored` is the
+    member as the group still has it (None if it is new), and `member` is the member as it will be.
     """
 
     def __init__(
@@ -129,7 +138,10 @@ class _Decision:
         self.layout = group.layout(state, self.topology)
 
     def run(self) -> StreamsGroupHeartbeatResponse:
-        """Write what changes, and return the response. Raises `KafkaError`."""
+        """Write the records for everything that changed, and return the response.
+
+        Raises `KafkaError`.
+        """
         group, request = self.group, self.request
         self._check_tasks()
         if self.member.epoch == LEFT_TEMPORARILY:
@@ -150,7 +162,11 @@ class _Decision:
         return self._response(before)
 
     def undo(self) -> Effects:
-        """The write failed. A member that the group knows is alive all the same."""
+        """Clean up after a failed write.
+
+        A member that is already in the group is still alive, so its session is restarted. For a new
+        member, the offsets that it reported are dropped.
+        """
         effects = Effects()
         if self.request.member_id in self.group.members:
             self._restart_session(effects)
@@ -164,7 +180,10 @@ class _Decision:
         effects.set_timer(timer, self.now.monotonic + self.settings.session_ms)
 
     def _find_group(self) -> StreamsGroup:
-        """A joining member creates the group, or converts an empty classic one with its offsets."""
+        """Find the group. A joining member creates it, or converts an empty classic group.
+
+        A converted group keeps its offsets.
+        """
         group_id = self.request.group_id
         found = self.state.groups.get(group_id)
         if self.joins and found is None:
@@ -226,7 +245,7 @@ class _Decision:
         return members | {self.member.member_id: self.member}
 
     def _update_profile(self) -> bool:
-        """Write the member's profile if it changed. Returns whether that needs a new assignment."""
+        """Write the member's profile if it changed. Returns whether a new assignment is needed."""
         old, stored = self.member.profile, self.stored
         new = membership.profile_of(old, self.heartbeat.context, self.request)
         self.member = self.member._replace(profile=new)
@@ -239,7 +258,7 @@ class _Decision:
         return stored is None or new.instance_id is None or old.affects_assignment(new)
 
     def _update_metadata(self, *, rebalance: bool) -> StreamsGroupMetadataValue:
-        """Start a new epoch if anything has changed that the assignment depends on."""
+        """Bump the group epoch if an input of the assignment changed. Returns the group's metadata."""
         group, layout = self.group, self.layout
         configs = [LastAssignmentConfig(STANDBYS, str(self.settings.standbys))]
         if self.heartbeat.rack_tags:
@@ -250,7 +269,7 @@ class _Decision:
         new.metadata_hash = layout.metadata_hash
         new.validated_topology_epoch = self.topology.epoch if layout.problem is None else -1
         if rebalance or new != old:
-            # Each copy of a task is in a target and in a current assignment.
+            # Each copy of a task is stored twice: in a target and in a current assignment.
             needed = 2 * TASK_BYTES * sum(layout.tasks.values()) * (1 + self.settings.standbys)
             has = 2 * TASK_BYTES * sum(each.size for each in group.targets.values())
             if new != old and needed > has:
@@ -260,7 +279,10 @@ class _Decision:
         return new
 
     def _keep_offsets(self) -> None:
-        """Reported offsets only guide the assignor, so they are dropped if memory is short."""
+        """Store the task offsets that the member reports, unless memory is short.
+
+        The offsets only guide the assignor, so it is safe to drop them.
+        """
         group, request = self.group, self.request
         if request.task_offsets is None and request.task_end_offsets is None:
             return
@@ -327,7 +349,8 @@ class _Decision:
                 self.group, self.stored, member, self.layout
             ),
         )
-        # A member that reports other tasks than it should have may have lost a response.
+        # If the member reports tasks that differ from its assignment, it may have lost a response.
+        # Send the assignment again in that case too.
         if self.joins or member.assigned != before or self.owned not in (None, member.assigned):
             response.active_tasks = _listed(member.assigned.active)
             response.standby_tasks = _listed(member.assigned.standby)

@@ -27,7 +27,7 @@ class Task(NamedTuple):
 
 
 class TaskIds(Protocol):
-    """The tasks of one subtopology, as messages and records list them."""
+    """The tasks of one subtopology, in the form in which messages and records list them."""
 
     subtopology_id: str
     partitions: list[int]
@@ -39,7 +39,7 @@ def tasks_of(listed: Iterable[TaskIds]) -> frozenset[Task]:
 
 
 def by_subtopology(tasks: Iterable[Task]) -> list[tuple[str, list[int]]]:
-    """Subtopologies with their partitions, both sorted."""
+    """Group tasks into (subtopology, partitions) pairs. Both levels are sorted."""
     found: dict[str, list[int]] = {}
     for subtopology, partition in sorted(tasks):
         found.setdefault(subtopology, []).append(partition)
@@ -47,18 +47,21 @@ def by_subtopology(tasks: Iterable[Task]) -> list[tuple[str, list[int]]]:
 
 
 class Tasks(NamedTuple):
-    """An assignment. Warm-up tasks, which Kafka's assignor never hands out, count as standby tasks."""
+    """The active and standby tasks of one assignment.
+
+    Warm-up tasks, which Kafka's assignor never hands out, count as standby tasks.
+    """
 
     active: frozenset[Task] = frozenset()
     standby: frozenset[Task] = frozenset()
 
     @property
     def size(self) -> int:
-        """How many tasks it has."""
+        """The number of active and standby tasks."""
         return len(self.active) + len(self.standby)
 
     def overlaps(self, other: Tasks) -> bool:
-        """Whether both have a task in the same role."""
+        """Whether the two assignments have a task in common, in the same role."""
         return not (self.active.isdisjoint(other.active) and self.standby.isdisjoint(other.standby))
 
     def within(self, other: Tasks) -> bool:
@@ -70,25 +73,25 @@ NO_TASKS: Final = Tasks()
 
 
 class MemberState(IntEnum):
-    """How far a member is from its target, by the numbers in Kafka's records."""
+    """A member's reconciliation state (see `reconcile.py`), numbered as in Kafka's records."""
 
     STABLE = 1
     UNREVOKED = 2
-    """It must give up tasks."""
+    """The member must give up some tasks."""
     UNRELEASED = 3
-    """It waits for other members to give up tasks."""
+    """The member waits for other members to give up tasks of its target."""
     UNKNOWN = 127
 
 
 class Endpoint(NamedTuple):
-    """Where an instance answers interactive queries (`application.server`)."""
+    """The address at which an instance serves interactive queries (`application.server`)."""
 
     host: str
     port: int
 
 
 class Profile(NamedTuple):
-    """What a member says about itself."""
+    """The metadata that a member reports about itself in its heartbeats."""
 
     instance_id: str | None = None
     rack_id: str | None = None
@@ -101,13 +104,16 @@ class Profile(NamedTuple):
     tags: Sequence[tuple[str, str]] = ()
 
     def affects_assignment(self, other: Profile) -> bool:
-        """Whether a static member that changes to `other` causes a rebalance."""
+        """Whether changing a static member's profile to `other` requires a new assignment."""
         mine = (self.topology_epoch, self.rack_id, self.tags, self.process_id)
         return mine != (other.topology_epoch, other.rack_id, other.tags, other.process_id)
 
 
 class StreamsMember(NamedTuple):
-    """One stream thread. `since` has the epoch in which it got each of its active tasks."""
+    """One member of a streams group, which is one stream thread.
+
+    `since` has the epoch in which the member was assigned each of its active tasks.
+    """
 
     member_id: str
     profile: Profile = Profile()
@@ -119,12 +125,12 @@ class StreamsMember(NamedTuple):
     since: Mapping[Task, int] = MappingProxyType({})
 
     def reconciled_to(self, epoch: int) -> bool:
-        """Whether it has exactly its target of this epoch."""
+        """Whether the member has reached its target for the assignment epoch `epoch`."""
         return self.state is MemberState.STABLE and self.epoch == epoch
 
     @property
     def client_bytes(self) -> int:
-        """The estimated memory of its id and its profile."""
+        """The estimated memory of the member's id and profile."""
         profile = self.profile
         host = profile.endpoint.host if profile.endpoint else None
         ids = (profile.instance_id, profile.rack_id, profile.client_id, profile.process_id, host)
@@ -133,7 +139,7 @@ class StreamsMember(NamedTuple):
 
     @property
     def endpoint_digest(self) -> int:
-        """A hash of its endpoint and the tasks that can be queried there; 0 without an endpoint."""
+        """A hash of the member's endpoint and assigned tasks; 0 if it has no endpoint."""
         if self.profile.endpoint is None:
             return 0
         tasks = [by_subtopology(each) for each in self.assigned]

@@ -1,4 +1,4 @@
-"""Which member a heartbeat comes from, what it says about itself, and how it leaves."""
+"""Finds the member that sent a streams heartbeat, updates its profile, and handles its leaving."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from barnabas.wire.messages.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest
 
 UNCHANGED: Final = -1
-"""The rebalance timeout of a heartbeat that keeps the previous value."""
+"""A heartbeat sends this as its rebalance timeout to keep the previous value."""
 
 
 def find_member(group: StreamsGroup, request: StreamsGroupHeartbeatRequest) -> StreamsMember:
@@ -45,8 +45,9 @@ def find_member(group: StreamsGroup, request: StreamsGroupHeartbeatRequest) -> S
 def find_joining(
     group: StreamsGroup, request: StreamsGroupHeartbeatRequest, max_size: int
 ) -> StreamsMember | None:
-    """The member that a join continues: one with its id, or the static member that it replaces.
+    """Find the existing member that a joining heartbeat refers to; None if the member is new.
 
+    That is the member with the same member id, or the static member that the sender replaces.
     Raises `KafkaError`.
     """
     holder = group.instances.get(request.instance_id or "")
@@ -55,7 +56,8 @@ def find_joining(
             text = f"The group has reached group.streams.max.size={max_size}."
             raise KafkaError(ErrorCode.GROUP_MAX_SIZE_REACHED, text)
         return group.members.get(request.member_id)
-    # The holder itself may join again: it was fenced, or the response to its join was lost.
+    # The member that has the instance id may itself join again, after it was fenced or the response
+    # to its join was lost. Any other member must wait until that member has left.
     if holder != request.member_id and (
         group.members[holder].epoch != LEFT_TEMPORARILY or request.member_id in group.members
     ):
@@ -65,8 +67,11 @@ def find_joining(
 
 
 def check_epoch(member: StreamsMember, epoch: int, owned: Tasks | None) -> None:
-    """Accept the current epoch. After a lost response, accept the previous one too, if the member
-    runs only tasks that are assigned to it. Raises `KafkaError` FENCED_MEMBER_EPOCH."""
+    """Raise `KafkaError` FENCED_MEMBER_EPOCH unless the heartbeat's epoch is acceptable.
+
+    The member's current epoch always is. The previous epoch means that a response was lost, and is
+    accepted if the member runs only tasks that are assigned to it.
+    """
     lost_response = epoch == member.previous_epoch and epoch < member.epoch
     if epoch == member.epoch or (lost_response and owned and owned.within(member.assigned)):
         return
@@ -79,7 +84,7 @@ def check_epoch(member: StreamsMember, epoch: int, owned: Tasks | None) -> None:
 def profile_of(
     old: Profile, context: RequestContext, request: StreamsGroupHeartbeatRequest
 ) -> Profile:
-    """Apply a request's fields to a profile. Null means unchanged."""
+    """Return the profile with a request's fields applied. A null field keeps its old value."""
     endpoint = None if request.member_epoch == JOINING else old.endpoint
     if request.user_endpoint is not None:
         endpoint = Endpoint(request.user_endpoint.host, request.user_endpoint.port)
@@ -100,7 +105,10 @@ def profile_of(
 
 
 def leave(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, effects: Effects) -> None:
-    """Handle epoch -1, or -2 from a static member that will return. Raises `KafkaError`."""
+    """Handle a heartbeat with epoch -1 (leave) or -2 (a static member that will return).
+
+    Raises `KafkaError`.
+    """
     member = find_member(group, request)
     if request.shutdown_application:
         group.shutdown_by = group.shutdown_by or member.member_id

@@ -1,4 +1,13 @@
-"""Moves a member toward its target: it first gives up tasks, and then gets those that are free."""
+"""Reconciliation: moves one member of a streams group a step towards its target assignment.
+
+A member first gives up the tasks that are not in its target. It is UNREVOKED until a heartbeat
+reports that it has done so. Then it moves to the target's epoch and gets those of its target tasks
+that are free. It is UNRELEASED while some of them are not free yet, and STABLE once it has them
+all.
+
+An active task is free if no other member runs it. In addition, a task in either role is free only
+if no other member of the same process holds it, because those members share a state directory.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +29,11 @@ if TYPE_CHECKING:
 def reconcile(
     group: StreamsGroup, member: StreamsMember, epoch: int, target: Tasks, owned: Tasks | None
 ) -> StreamsMember:
-    """The member after one step toward the target of `epoch`.
+    """Return the member after one step towards `target`, the target assignment of `epoch`.
 
-    `owned` is what it reports to run, or None if it does not say. Raises `KafkaError`.
+    `owned` has the tasks that the member reports running, or is None if the heartbeat omits them.
+    Raises `KafkaError` FENCED_MEMBER_EPOCH if the member's state is UNKNOWN and it may still run
+    tasks.
     """
     if member.reconciled_to(epoch):
         return member
@@ -35,8 +46,8 @@ def reconcile(
         text = "The member's stored state is unknown; it must give up its tasks and join again."
         raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, text)
     has = member.assigned
-    # A task that changes its role on the member stays open: an active one becomes a standby at
-    # once, and a standby keeps restoring until it can become active.
+    # A task that only changes its role on this member stays open. An active task becomes a standby
+    # immediately, and a standby keeps restoring until it can become active.
     standby = (has.standby & (target.standby | target.active)) | (has.active & target.standby)
     kept = Tasks(has.active & target.active, standby)
     revoking = Tasks(has.active - kept.active, has.standby - kept.standby)

@@ -51,17 +51,17 @@ if TYPE_CHECKING:
 
 
 def write_metadata(effects: Effects, group_id: str, value: StreamsGroupMetadataValue) -> None:
-    """The group's epoch, and what its assignment depends on."""
+    """Write the group's epoch, with the metadata hash and configs that its assignment depends on."""
     effects.write(StreamsGroupMetadataKey(group_id), value)
 
 
 def write_topology(effects: Effects, group_id: str, topology: Topology) -> None:
-    """The group's topology."""
+    """Write the group's topology."""
     effects.write(StreamsGroupTopologyKey(group_id), topology.value)
 
 
 def write_profile(effects: Effects, group_id: str, member: StreamsMember) -> None:
-    """What a member says about itself."""
+    """Write the metadata that a member reports about itself."""
     profile = member.profile
     value = metadata.StreamsGroupMemberMetadataValue(
         profile.instance_id,
@@ -78,7 +78,7 @@ def write_profile(effects: Effects, group_id: str, member: StreamsMember) -> Non
 
 
 def write_current(effects: Effects, group_id: str, member: StreamsMember) -> None:
-    """A member's epochs and tasks."""
+    """Write a member's epochs and current tasks."""
 
     def active(tasks: Iterable[Task]) -> list[current.TaskIds]:
         return [
@@ -102,27 +102,27 @@ def write_current(effects: Effects, group_id: str, member: StreamsMember) -> Non
 
 
 def write_target(effects: Effects, group_id: str, member_id: str, target: Tasks) -> None:
-    """A member's target assignment."""
+    """Write a member's target assignment."""
     active, standby = ([targets.TaskIds(*ids) for ids in by_subtopology(each)] for each in target)
     value = targets.StreamsGroupTargetAssignmentMemberValue(active, standby)
     effects.write(StreamsGroupTargetAssignmentMemberKey(group_id, member_id), value)
 
 
 def write_assignment_epoch(effects: Effects, group_id: str, epoch: int, wall_ms: int) -> None:
-    """The epoch and the time of the target assignment."""
+    """Write the epoch and the time of the target assignment."""
     key = StreamsGroupTargetAssignmentMetadataKey(group_id)
     effects.write(key, StreamsGroupTargetAssignmentMetadataValue(epoch, wall_ms))
 
 
 def delete_member(effects: Effects, group_id: str, member_id: str) -> None:
-    """A member's tombstones, in the order that Kafka's replay requires."""
+    """Write a member's tombstones, in the order that Kafka's replay requires."""
     effects.write(StreamsGroupCurrentMemberAssignmentKey(group_id, member_id), None)
     effects.write(StreamsGroupTargetAssignmentMemberKey(group_id, member_id), None)
     effects.write(StreamsGroupMemberMetadataKey(group_id, member_id), None)
 
 
 def delete_group(effects: Effects, group_id: str) -> None:
-    """An empty group's tombstones, in the order that Kafka's replay requires."""
+    """Write an empty group's tombstones, in the order that Kafka's replay requires."""
     effects.write(StreamsGroupTargetAssignmentMetadataKey(group_id), None)
     effects.write(StreamsGroupMetadataKey(group_id), None)
     effects.write(StreamsGroupTopologyKey(group_id), None)

@@ -1,4 +1,7 @@
-"""Replay of the records of streams groups. Compaction may have changed their order."""
+"""Replays the records of streams groups.
+
+Compaction may have changed their order, so any record except a tombstone can create its group.
+"""
 
 from __future__ import annotations
 
@@ -56,12 +59,13 @@ if TYPE_CHECKING:
 
 
 def replay_streams(state: GroupsState, record: AnyRecord) -> None:
-    """Apply a record of types 17 to 23."""
+    """Apply a streams group record (types 17 to 23)."""
     key, value = record.key, record.value
     group_id: str = getattr(key, "group_id", "")
     group = state.groups.get(group_id)
     if not isinstance(group, StreamsGroup):
-        # Offsets that come before the group's first record have made it a classic group.
+        # If offsets were replayed before the group's first record, they created an empty classic
+        # group. Replace it.
         leftover = isinstance(group, ClassicGroup) and not group.members
         if value is None or not (group is None or leftover):
             return
@@ -95,7 +99,10 @@ def _apply(group: StreamsGroup, member_id: str, value: Message) -> None:
 
 
 def _remove(group: StreamsGroup, key: Message) -> None:
-    """The other tombstones are written together with that of their group."""
+    """Apply the tombstone of a member, of its target, or of its current assignment.
+
+    Other tombstones are ignored, because they are written together with the group's tombstone.
+    """
     match key:
         case StreamsGroupMemberMetadataKey():
             group.set_member(key.member_id, None)
@@ -124,7 +131,7 @@ def _profile(value: StreamsGroupMemberMetadataValue) -> Profile:
 def _with_tasks(
     member: StreamsMember, value: StreamsGroupCurrentMemberAssignmentValue
 ) -> StreamsMember:
-    # Early releases of Kafka stored no epochs of tasks.
+    # Early releases of Kafka stored no epoch per task. The member's epoch is used instead.
     default = max(0, value.member_epoch)
     since = {
         Task(each.subtopology_id, partition): epoch

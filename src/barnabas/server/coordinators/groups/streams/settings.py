@@ -21,7 +21,7 @@ _FIELDS: Final = {
 
 
 def settings_of(state: GroupsState, group_id: str) -> StreamsGroupSettings:
-    """The node's settings, with the group's own numeric configs in their place."""
+    """The node's streams settings, overridden by the numeric configs that are set for the group."""
     configs = state.configs(group_id)
     own = {field: configs[name] for name, field in _FIELDS.items() if name in configs}
     return replace(state.settings.streams, **own) if own else state.settings.streams

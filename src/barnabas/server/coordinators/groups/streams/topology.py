@@ -1,5 +1,8 @@
-"""An application's topology, and its layout: the tasks and internal topics that follow from the
-partition counts of its source topics."""
+"""An application's topology, and its layout on the cluster's topics.
+
+The *layout* is the set of tasks and internal topics that follows from the partition counts of the
+topology's source topics.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +19,19 @@ if TYPE_CHECKING:
     from barnabas.wire.messages import streams_group_heartbeat_request as sent
 
 MAX_TASKS: Final = 20_000
-"""Bounds the time of one assignment. Kafka has no limit."""
+"""The most tasks in a group, which bounds the time of one assignment. Kafka has no limit."""
 MAX_PASSES: Final = 50
-"""Java numbers subtopologies along the flow of records, so one or two passes resolve them."""
+"""The most passes over the subtopologies to derive the partition counts of repartition topics.
+
+Java numbers subtopologies along the flow of records, so one or two passes are normally enough.
+"""
 ENTRY_BYTES: Final = 250
 """The estimated memory of a name, a config or a list in a topology, without its text."""
 NAMES_SHOWN: Final = 3
 
 
 class StatusCode(IntEnum):
-    """The statuses of a heartbeat's response."""
+    """The status codes in a StreamsGroupHeartbeat response."""
 
     STALE_TOPOLOGY = 0
     MISSING_SOURCE_TOPICS = 1
@@ -37,7 +43,7 @@ class StatusCode(IntEnum):
 
 
 class Topology:
-    """A stored topology with its indexes. Immutable."""
+    """A group's stored topology, with indexes of its topics. Immutable."""
 
     def __init__(self, value: stored.StreamsGroupTopologyValue) -> None:
         self.value = value
@@ -47,7 +53,7 @@ class Topology:
         )
         self.subtopologies = {each.subtopology_id: each for each in ordered}
         self.readers = {name: each.subtopology_id for each in ordered for name in inputs(each)}
-        """The subtopology that reads each source or repartition topic."""
+        """Source or repartition topic -> the id of the subtopology that reads it."""
         self.internal = {
             topic.name: topic
             for each in ordered
@@ -57,7 +63,7 @@ class Topology:
         self.weight = sum(ENTRY_BYTES + text_bytes(text) for s in ordered for text in _texts(s))
 
     def same_as(self, other: Topology) -> bool:
-        """Whether both are equal, but for the order of their subtopologies."""
+        """Whether the two topologies are equal, ignoring the order of their subtopologies."""
         return (self.epoch, self.subtopologies) == (other.epoch, other.subtopologies)
 
 
@@ -77,7 +83,7 @@ def _texts(subtopology: stored.Subtopology) -> Iterator[str]:
 
 
 def topology_of(topology: sent.Topology) -> Topology:
-    """The topology of a joining member. Raises `KafkaError` if it is malformed."""
+    """Convert the topology that a joining member sent. Raises `KafkaError` if it is malformed."""
     subtopologies = [
         stored.Subtopology(
             each.subtopology_id,
@@ -136,12 +142,15 @@ def _check_subtopology(subtopology: stored.Subtopology) -> None:
 
 
 class Layout(NamedTuple):
-    """A topology on the cluster's current topics. It is ready unless there is a `problem`."""
+    """The tasks and internal topics of a topology, given the cluster's current topics.
+
+    The layout is *ready* if `problem` is None.
+    """
 
     metadata_hash: int
     problem: tuple[StatusCode, str] | None = None
     tasks: Mapping[str, int] = MappingProxyType({})
-    """How many tasks each subtopology has. Empty unless it is ready."""
+    """How many tasks each subtopology has. Empty unless the layout is ready."""
     partitions: Mapping[str, int] = MappingProxyType({})
     """The partition count of each topic that exists or is to be created."""
     missing: tuple[stored.TopicInfo, ...] = ()
@@ -151,13 +160,14 @@ class Layout(NamedTuple):
 
 
 class _MispartitionedError(Exception):
-    """Topics do not have the partition counts that the topology needs."""
+    """Raised when topics do not have the partition counts that the topology needs."""
 
 
 def lay_out(topology: Topology, existing: Mapping[str, int], metadata_hash: int) -> Layout:
-    """The layout, given the partition counts of the topology's topics that exist.
+    """Compute the layout. `existing` has the partition counts of the topology's topics that exist.
 
-    Raises `KafkaError` STREAMS_INVALID_TOPOLOGY if the counts cannot be derived.
+    Raises `KafkaError` STREAMS_INVALID_TOPOLOGY if the other counts cannot be derived, or if there
+    are too many tasks.
     """
     subtopologies = topology.subtopologies.values()
     if absent := {name for s in subtopologies for name in s.source_topics if name not in existing}:
@@ -188,7 +198,11 @@ def lay_out(topology: Topology, existing: Mapping[str, int], metadata_hash: int)
 def _repartition_counts(
     subtopologies: Collection[stored.Subtopology], existing: Mapping[str, int]
 ) -> dict[str, int]:
-    """A repartition topic without a fixed count gets that of its writer's largest input."""
+    """Derive the partition count of each repartition topic.
+
+    A topic without a fixed count gets the count of the largest input of the subtopology that writes
+    it.
+    """
     read = [topic for each in subtopologies for topic in each.repartition_source_topics]
     counts = {topic.name: topic.partitions for topic in read if topic.partitions}
     unresolved = list(subtopologies)
@@ -210,7 +224,10 @@ def _repartition_counts(
 
 
 def _copartition(topology: Topology, existing: Mapping[str, int], wanted: dict[str, int]) -> None:
-    """Give the repartition topics of each copartition group the count of its other topics."""
+    """Update `wanted` so that the topics of each copartition group have the same partition count.
+
+    Raises `_MispartitionedError` if the counts that are fixed already differ.
+    """
     for each in topology.subtopologies.values():
         for group in each.copartition_groups:
             topics = [each.repartition_source_topics[at] for at in group.repartition_source_topics]
@@ -238,7 +255,7 @@ def _check_existing(
 
 
 def summary(names: Collection[str]) -> str:
-    """The first few names, for a message."""
+    """List the first few names and count the rest, for an error or status message."""
     more = len(names) - NAMES_SHOWN
     return ", ".join(sorted(names)[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 

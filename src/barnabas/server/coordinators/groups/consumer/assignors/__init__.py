@@ -13,10 +13,10 @@ ASSIGNORS: Final[dict[str, Callable[[GroupSpec], Assignment]]] = {
     "uniform": assign_uniform,
     "range": assign_range,
 }
-"""By their names in `group.consumer.assignors`."""
+"""The assignors, by their names in `group.consumer.assignors`."""
 
 CLASS_NAMES: Final = {
     "org.apache.kafka.coordinator.group.assignor.UniformAssignor": "uniform",
     "org.apache.kafka.coordinator.group.assignor.RangeAssignor": "range",
 }
-"""Kafka lets the configuration name them by their classes, too."""
+"""Java class name -> assignor name. Kafka's configuration accepts either."""

@@ -1,4 +1,4 @@
-"""The uniform assignor for members that read different topics."""
+"""The uniform assignor for groups whose members subscribe to different topics."""
 
 from __future__ import annotations
 
@@ -13,12 +13,20 @@ _NO_MEMBER: Final = -1
 
 
 def assign_heterogeneous(group: GroupSpec) -> Assignment:
-    """Keep valid assignments, give the rest to the least loaded members, then balance by topic."""
+    """Assign partitions in three steps.
+
+    Members first keep the partitions that they still subscribe to. The other partitions go to the
+    least loaded subscribers. Then partitions are moved, topic by topic, to even out the load.
+    """
     return _Assigner(group).assign()
 
 
 class _Assigner:
-    """Members are numbered in their order; `loads` counts all partitions of a member."""
+    """The working state of one assignment.
+
+    Members are identified by their index in `member_ids`. `loads` has each member's partition count
+    over all topics, and `owners` has the member that owns each partition of a topic.
+    """
 
     def __init__(self, group: GroupSpec) -> None:
         self.group = group
@@ -49,8 +57,7 @@ class _Assigner:
         }
 
     def _sort_key(self, topic: bytes) -> tuple[float, int, int, int]:
-        """Most partitions per subscriber first, then fewest subscribers, then by signed topic
-        id."""
+        """Sort topics by most partitions per subscriber, fewest subscribers, then signed topic id."""
         subscribers = len(self.subscribers[topic])
         high = int.from_bytes(topic[:8], "big", signed=True)
         low = int.from_bytes(topic[8:], "big", signed=True)
@@ -62,8 +69,8 @@ class _Assigner:
             for topic, partitions in spec.target.items():
                 if topic in topics:
                     owners = self.owners[topic]
-                    # A new coordinator may load the group before its metadata has the new
-                    # partitions.
+                    # A new coordinator may load the group before its metadata shows recently added
+                    # partitions, so the target can name partitions that are unknown here.
                     existing = [partition for partition in partitions if partition < len(owners)]
                     self.loads[number] += len(existing)
                     for partition in existing:
@@ -84,7 +91,7 @@ class _Assigner:
                 self._give(topic, partition, balancer.least_loaded())
 
     def _balance(self, topics: list[bytes]) -> None:
-        """Repeat until a whole pass moves nothing, at most `PASSES_MAX` times."""
+        """Balance each topic in turn, until a full pass moves nothing or after `PASSES_MAX` passes."""
         last_moved = -1
         for _ in range(PASSES_MAX):
             for at, topic in enumerate(topics):
@@ -120,11 +127,13 @@ class _Assigner:
 
 
 class _Balancer:
-    """Iterates over a topic's subscribers, sorted by load, from both ends.
+    """Picks the least loaded and the most loaded subscribers of one topic.
 
-    The least loaded members form a range that is served round-robin. After each round its level
-    rises by one, and members on that level join it. The most loaded range works the same way,
-    downwards. `loads` changes meanwhile, but the initial order is kept.
+    The subscribers are sorted by load once, and that order is kept while `loads` changes. The
+    members with the lowest load form a range at the start of the order, and receive partitions
+    round-robin. When each has received one, the range's load (its *level*) rises by one, and the
+    members that already have this load join the range. The range of the most loaded members works
+    the same way from the other end.
     """
 
     __slots__ = (
@@ -150,7 +159,7 @@ class _Balancer:
         self._top_next = len(self._order) - 1
 
     def balanced(self) -> bool:
-        """Whether the two levels differ by no more than one."""
+        """Whether the highest and the lowest level differ by at most one."""
         return self._top_level - self._low_level <= 1
 
     def least_loaded(self) -> int:
@@ -170,7 +179,7 @@ class _Balancer:
         """The member that gives up the next partition; -1 if none is left."""
         if self._top_next < self._top_start:
             if self._top_end <= self._top_start and self._top_start > 0:
-                # The whole range was excluded, so continue at the next member's load.
+                # Every member of the range was excluded, so drop to the next member's load.
                 self._top_level = self._loads[self._order[self._top_start - 1]]
             else:
                 self._top_level -= 1
@@ -186,7 +195,7 @@ class _Balancer:
         return self._order[self._top_next + 1]
 
     def exclude(self) -> None:
-        """Skip the member that `most_loaded` last returned, which has nothing to give."""
+        """Exclude the member that `most_loaded` last returned: it has no partition of this topic."""
         at, end = self._top_next + 1, self._top_end - 1
         self._order[at], self._order[end] = self._order[end], self._order[at]
         self._top_end -= 1

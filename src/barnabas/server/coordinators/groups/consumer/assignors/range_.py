@@ -9,10 +9,11 @@ from barnabas.server.coordinators.groups.consumer.member import Partitions
 
 
 def assign_range(group: GroupSpec) -> Assignment:
-    """Assign static members first, by instance id, then the others by member id.
+    """Assign ranges to static members first, by instance id, and then to the others by member id.
 
-    Ranges are equal, except that the first members get the remainder. Topics with the same
-    subscribers and partition count are assigned alike, so joins find their partitions together.
+    The ranges of a topic have the same size, except that the first members get one more partition
+    if there is a remainder. Topics with the same subscribers and partition count are assigned
+    identically, so a member that joins two such topics gets matching partitions of both.
     """
     subscribers = Counter(topic for spec in group.members.values() for topic in spec.topics)
     given = dict.fromkeys(subscribers, 0)
@@ -34,7 +35,7 @@ def assign_range(group: GroupSpec) -> Assignment:
 
 
 def _sort_key(group: GroupSpec, member_id: str) -> tuple[bool, bytes]:
-    """Java compares strings by UTF-16 units."""
+    """Sort static members first, and compare ids by UTF-16 code units, as Java does."""
     instance = group.members[member_id].instance_id
     text = member_id if instance is None else instance
     return instance is None, text.encode("utf-16-be", "surrogatepass")

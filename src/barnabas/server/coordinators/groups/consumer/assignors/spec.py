@@ -8,11 +8,15 @@ from typing import NamedTuple, TypeAlias
 from barnabas.server.coordinators.groups.consumer.member import Partitions
 
 Assignment: TypeAlias = Mapping[str, Partitions]
-"""Member id -> topic id -> partitions; a member without any may be missing."""
+"""Member id -> topic id -> partitions. A member without partitions may be left out."""
 
 
 class MemberSpec(NamedTuple):
-    """One member: the ids of its subscribed topics that exist, and its previous target."""
+    """An assignor's input for one member.
+
+    `topics` has the ids of the existing topics that the member subscribes to. `target` is its
+    previous target assignment.
+    """
 
     topics: Sequence[bytes]
     target: Partitions
@@ -21,7 +25,7 @@ class MemberSpec(NamedTuple):
 
 
 class GroupSpec(NamedTuple):
-    """The whole group. The order of `members` breaks ties.
+    """An assignor's input for a group. The order of `members` breaks ties.
 
     `partitions` has the partition count of every subscribed topic, by topic id. `alike` is true if
     all members subscribe to the same topics.

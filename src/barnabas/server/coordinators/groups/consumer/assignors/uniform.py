@@ -1,4 +1,4 @@
-"""The uniform assignor: balance first, then as few moves as possible."""
+"""The uniform assignor: it balances partitions evenly, and moves as few as that allows."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from barnabas.server.coordinators.groups.consumer.target_assignment import Targe
 _Parts: TypeAlias = dict[bytes, tuple[int, ...]]
 
 _Runs: TypeAlias = list[tuple[bytes, tuple[int, ...]]]
-"""Unassigned partitions, in the order in which they are assigned."""
+"""Unassigned partitions as (topic id, partitions), in the order in which they are handed out."""
 
 
 def assign_uniform(group: GroupSpec) -> Assignment:
@@ -40,11 +40,12 @@ def share_evenly(
     topics: Sequence[bytes],
     partitions: Mapping[bytes, int],
 ) -> Assignment:
-    """The targets that change when exactly these members share these topics.
+    """Spread the topics' partitions evenly over the members, and return the targets that change.
 
-    A member that is not in `targets` is new. Each member keeps its partitions up to its quota, and
-    the rest go to members below theirs. The cost is linear in the members and in the partitions
-    that move, not in those that stay.
+    All members must subscribe to exactly these topics. A member that is not in `targets` is new.
+    Each member keeps its partitions up to its quota, and the rest go to members that are below
+    their quota. The cost is linear in the members and in the partitions that move. Partitions that
+    stay cost nothing.
     """
     members = list(member_ids)
     if not topics:
@@ -67,8 +68,8 @@ def share_evenly(
             continue
         had = targets.of.get(member_id, {})
         mine, missing = _keep(had, quota, subscribed, runs)
-        # A member that is below its quota leaves the extra partition to later ones, if enough
-        # remain.
+        # `extra` members get one partition more than the rest. A member that lacks partitions
+        # leaves that extra one to later members, if there are enough of them.
         if extra and not (missing and left > extra):
             extra -= 1
         elif extra:
@@ -85,7 +86,10 @@ def share_evenly(
 def _keep(
     had: Partitions, quota: int, subscribed: frozenset[bytes], runs: _Runs
 ) -> tuple[_Parts, int]:
-    """What a member keeps, and how many partitions it lacks; the rest is added to the runs."""
+    """Return the partitions that a member keeps, and how many more it needs to reach its quota.
+
+    Its partitions beyond the quota are appended to `runs`.
+    """
     mine: _Parts = {}
     for topic, parts in had.items():
         if topic not in subscribed:
@@ -100,6 +104,7 @@ def _keep(
 
 
 def _fill(unfilled: Sequence[tuple[_Parts, int]], runs: _Runs) -> None:
+    """Hand out `runs` in order, giving each member in `unfilled` the number that it lacks."""
     at = start = 0
     for mine, missing in unfilled:
         while missing and at < len(runs):
