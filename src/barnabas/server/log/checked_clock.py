@@ -1,16 +1,25 @@
-"""`CheckedClock`: the time by which data is deleted, which no single wrong clock can move ahead.
+"""`CheckedClock`: a clock for deleting data, which one wrong wall clock cannot move ahead.
 
-The monotonic clock shows when the wall clock jumps. After a jump ahead, *steady* time goes on from
-where it was, until the new time has lasted for `hold_ms`. Nodes compare their clocks, and a node
-deletes by the earlier of its own wall clock and the median of all steady times. A node whose wall
-clock disagrees with the majority stamps records with the majority's time.
+A wall clock that is wrongly set to the future would make retention delete records that have not
+expired. Three rules guard against a wrong clock:
 
-A machine that slept looks like a jump ahead, and must go on working. So the other nodes are asked
-again before they may outvote the new time; a jump is accepted once the clock has gone on from it for
-`hold_ms`, awake or not; and time that this node has seen pass always counts (`seen_since_ms`).
+- A node detects a jump of its wall clock by comparing it with the monotonic clock. After a jump
+  ahead, the node's *steady* time keeps running as if the jump had not happened, until the new time
+  has lasted for `hold_ms`. Then the jump is accepted.
+- Nodes exchange their times. A node deletes by the earlier of its wall clock and the median of all
+  steady times.
+- A node whose wall clock disagrees with the majority stamps records with the majority's time.
 
-Times of other nodes are kept as offsets from this node's monotonic clock, so they stay valid when
-the wall clock jumps or those nodes go away.
+Waking from sleep looks like a jump ahead too, and such a machine must keep working. Three more
+rules allow for that:
+
+- After a jump ahead, the other nodes' wall clocks must be read again before they can outvote the
+  new time.
+- Time spent asleep counts towards the `hold_ms` of an earlier jump.
+- Time that this node has itself seen pass always counts towards retention (`seen_since_ms`).
+
+The other nodes' times are stored as offsets from this node's monotonic clock, so they stay valid
+when the wall clock jumps or those nodes become unreachable.
 """
 
 from __future__ import annotations
@@ -23,23 +32,29 @@ from barnabas.ports import Clock
 
 log = logging.getLogger("barnabas.server")
 
-#: Smaller wall clock steps are not jumps, and clocks that differ by less agree.
+#: A smaller step of the wall clock is not a jump, and two clocks that differ by less agree.
 TOLERANCE_MS: Final = 30_000
-#: A start this long after the last use of the disk may be a wrong clock; a single node cannot tell.
+#: If a node starts this long after it last used its disk, its clock may be wrong. A single node
+#: cannot check that.
 LONG_GAP_MS: Final = 86_400_000
-#: How long such a start holds back deletion at most: a wrong clock at boot is soon corrected.
+#: The longest time for which such a late start delays deletion. A clock that is wrong at boot is
+#: usually corrected soon.
 START_HOLD_MS: Final = 3_600_000
 
 
 class ClockReading(NamedTuple):
-    """What one node's clocks show at one moment."""
+    """One node's wall time and steady time, read together."""
 
     wall_ms: int
     steady_ms: int
 
 
 class _Former(NamedTuple):
-    """The offset of the wall clock before a jump ahead, and the monotonic time until which it counts."""
+    """A jump ahead that is not accepted yet.
+
+    `offset_ms` is the wall clock minus the monotonic clock before the jump. Steady time uses that
+    offset until the monotonic time `until_ms`.
+    """
 
     offset_ms: int
     until_ms: int
@@ -47,9 +62,9 @@ class _Former(NamedTuple):
 
 
 class CheckedClock:
-    """`wall_ms()` is the time to stamp with, `deletion_ms()` the time to delete by.
+    """Provides `wall_ms()` for stamping records, and `deletion_ms()` for deleting them.
 
-    With `hold_ms` 0 jumps are accepted at once; the other nodes' clocks still count.
+    With a `hold_ms` of 0, jumps are accepted immediately, but the other nodes' clocks still count.
     """
 
     def __init__(self, clock: Clock, hold_ms: int = 0) -> None:
@@ -59,18 +74,21 @@ class CheckedClock:
         self._former: list[_Former] = []
         self._peers: dict[int, int] = {}
         self._votes: dict[int, int] = {}
-        """The other nodes' wall clocks, if read since this one last jumped ahead."""
+        """The offsets of the other nodes' wall clocks, by node id. Cleared by a jump ahead."""
         self._agreed_offset_ms = 0
         self._unbroken_ms = clock.wall_ms()
         self.on_jump: Callable[[], None] = lambda: None
         self.wall_ms: Callable[[], int] = clock.wall_ms
         self.compared = True
-        """False from `await_peers` to `peers_read`: nothing is deleted by time meanwhile."""
+        """False from `await_peers` until `peers_read`. Nothing is deleted by time meanwhile."""
         self.skew_ms = 0
-        """How far the wall clock is ahead of the other nodes', if it disagrees with most of them."""
+        """How far this wall clock is ahead of the other nodes' median. 0 if a majority agrees."""
 
     def last_used(self, used_ms: int, doubted_ms: int | None = None) -> None:
-        """At the start: the last run's `deletion_ms` and `doubted_ms`."""
+        """Report, at startup, the `deletion_ms` and `doubted_ms` that the previous run recorded.
+
+        A gap of more than `LONG_GAP_MS` since that run is treated like a jump ahead.
+        """
         now_ms = self._clock.monotonic_ms()
         wall_ms = since_ms = now_ms + self._offset_ms
         hold_ms = min(self._hold_ms, START_HOLD_MS)
@@ -102,7 +120,7 @@ class CheckedClock:
         return ClockReading(wall_ms, now_ms + min(earliest_ms, self._offset_ms))
 
     def deletion_ms(self) -> int:
-        """Whatever expires at or before this time may be deleted."""
+        """The time to delete by: data that expires at or before it may be deleted."""
         own = self.read()
         if not self.compared:
             return 0
@@ -120,7 +138,7 @@ class CheckedClock:
         return self.read().wall_ms - max(modified_ms, self._unbroken_ms)
 
     def doubted_ms(self) -> int | None:
-        """The earliest time that the clock has jumped to, and that is not accepted yet."""
+        """The wall time of the earliest unaccepted jump, or None if deletion is not held back."""
         held = self._former if self.held_back_ms() else ()
         return min((each.jumped_to_ms for each in held), default=None)
 
@@ -129,13 +147,13 @@ class CheckedClock:
         self.compared = False
 
     def peer_read(self, node_id: int, reading: ClockReading) -> None:
-        """Another node's clocks, as they are now."""
+        """Record a reading that was just received from another node."""
         now_ms = self.read().wall_ms - self._offset_ms
         self._peers[node_id] = reading.steady_ms - now_ms
         self._votes[node_id] = reading.wall_ms - now_ms
 
     def peers_read(self, node_ids: list[int]) -> None:
-        """End a round of reading the other nodes' clocks; keep only those of `node_ids`."""
+        """Compare the clocks, after the other nodes were polled. Forgets nodes not in `node_ids`."""
         self._peers = {key: peer for key, peer in self._peers.items() if key in node_ids}
         self._votes = {key: vote for key, vote in self._votes.items() if key in node_ids}
         self.compared = True
@@ -188,12 +206,12 @@ class CheckedClock:
 
 
 def _median(values: list[int]) -> int:
-    """Of two middle values, the lower."""
+    """The median. For an even number of values, the lower of the two in the middle."""
     return sorted(values)[(len(values) - 1) // 2]
 
 
 def duration(ms: int) -> str:
-    """`90 s`, `5 min`, `36 h`, `30 days`."""
+    """Format a duration for a log message, such as `90 s`, `5 min`, `36 h` or `30 days`."""
     for unit, size_ms in (("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)):
         if ms >= 2 * size_ms:
             return f"{round(ms / size_ms)} {unit}"

@@ -1,8 +1,8 @@
-"""`CheckpointWriter`: the offset checkpoint files of all log directories, written one after
-another.
+"""`CheckpointWriter`: writes the offset checkpoint files of all log directories.
 
-Two writes of one file must not overlap, and no older content may replace a newer one. So there is
-one write of a kind at a time; requests that arrive meanwhile share the next one.
+Two writes of one file must not overlap, and older content must never replace newer content. So only
+one write runs at a time for each file name. All requests that arrive meanwhile share the next
+write.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Done = Callable[[], None]
 
 
 class CheckpointWriter:
-    """Writes `recovery-point-offset-checkpoint` and its like. Used on the event loop."""
+    """Writes `recovery-point-offset-checkpoint` and the other three. Used on the event loop."""
 
     def __init__(self, manager: LogManager) -> None:
         self._manager = manager
@@ -49,7 +49,7 @@ class CheckpointWriter:
             self._begin(name, waiting)
 
     def write_each(self, files: list[str], done: Done) -> None:
-        """`write` these files, one after the other."""
+        """Write these checkpoints in order, each durable before the next begins. Then call `done`."""
         if files:
             self.write(files[0], lambda: self.write_each(files[1:], done))
         else:
@@ -63,7 +63,10 @@ class CheckpointWriter:
             done()
 
     def offsets(self, name: str, home: LogDirectory) -> dict[TopicPartition, int]:
-        """The current offsets for the checkpoint `name`. Unopened partitions keep their entry."""
+        """The offsets to write to the checkpoint `name` in the log directory `home`.
+
+        A partition that is not open keeps the entry that it had.
+        """
         former, of_log = _SOURCES[name]
         offsets = {key: at for key, at in former(home).items() if key in home.partitions}
         if of_log is None:
@@ -84,7 +87,7 @@ class CheckpointWriter:
         return offsets
 
     def remember(self, log: Log, home: LogDirectory) -> None:
-        """A log is closed while the node runs. Its entries stay as they are now."""
+        """Save the offsets of a log that is being closed, so that later checkpoints keep them."""
         key = (log.topic, log.partition)
         for former, of_log in _SOURCES.values():
             if of_log is None:
@@ -95,9 +98,9 @@ class CheckpointWriter:
                 former(home)[key] = offset
 
     def write_all(self, home: LogDirectory) -> None:
-        """Write all of them for one directory, at the clean stop. Blocks. Raises `OSError`."""
+        """Write a directory's checkpoints for the clean stop. Blocks. Raises `OSError`."""
         for name, (_, of_log) in _SOURCES.items():
-            if of_log is not None:  # else it is written whenever it changes
+            if of_log is not None:  # the cleaner's checkpoint is written whenever it changes
                 home.checkpoint(name, self.offsets(name, home))
 
     def _begin(self, name: str, waiting: list[Done]) -> None:
@@ -137,9 +140,11 @@ class CheckpointWriter:
 
 
 def _log_start(log: Log) -> int | None:
-    """The log start to checkpoint: as in Kafka, only if it is above the oldest segment on disk.
+    """The log start to checkpoint, or None if the log needs no entry.
 
-    If the entry were dropped before the segments, a crash would bring back deleted records.
+    As in Kafka, a log needs one only while its start is above the base of its oldest segment on
+    disk. If the entry were dropped before those segments are gone, a crash would bring back deleted
+    records. A tiered log always has an entry.
     """
     if log.tiered_start >= 0:
         return log.tiered_start
@@ -155,5 +160,9 @@ _SOURCES: dict[
     names.HIGH_WATERMARKS: (lambda home: home.high_watermarks, lambda log: log.high_watermark),
     names.CLEANER_POINTS: (lambda home: home.cleaner_points, None),
 }
-"""By file name: the file's offsets at startup, and an open log's current offset. The cleaner's
-offsets are kept with the directory."""
+"""Where each checkpoint file gets its offsets from, by file name.
+
+The first function returns the offsets that the directory has stored, initially those read at
+startup. The second returns the current offset of an open log. The cleaner's checkpoint has no
+second function, because its current offsets are kept in the directory.
+"""

@@ -1,4 +1,4 @@
-"""Small text files that are replaced atomically."""
+"""Reads and atomically replaces small files, and encodes Kafka's text checkpoint formats."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from barnabas.wire.partitions import TopicPartition
 
 VERSION: Final = "0"
 MAX_CHECKPOINT_BYTES: Final = 64 << 20
-"""About half a million partitions; a longer file is damage, not data."""
+"""Enough for about half a million partitions. A longer file is treated as damaged."""
 
 
 def read_file(disk: Disk, path: str, limit: int = MAX_CHECKPOINT_BYTES) -> bytes | None:
@@ -40,8 +40,10 @@ def sync_path(disk: Disk, path: str) -> None:
 
 
 def write_temporary(disk: Disk, path: str, data: bytes) -> File:
-    """Write the next contents of `path` under its temporary name. The caller syncs the file, closes it,
-    and renames it."""
+    """Write `data` to the temporary file for `path`, and return that file, still open.
+
+    The caller syncs it, closes it and renames it to `path`.
+    """
     file = disk.open(path + names.TEMPORARY, create=True)
     try:
         file.truncate(0)
@@ -73,7 +75,7 @@ def replace_file(disk: Disk, path: str, data: bytes) -> None:
 
 
 def encode_offsets(offsets: Mapping[TopicPartition, int]) -> bytes:
-    """`recovery-point-offset-checkpoint` and its like."""
+    """Encode an offset checkpoint file, such as `recovery-point-offset-checkpoint`."""
     lines = [VERSION, str(len(offsets))]
     lines += [f"{topic} {partition} {offset}" for (topic, partition), offset in offsets.items()]
     return ("\n".join(lines) + "\n").encode()
@@ -91,12 +93,12 @@ def decode_offsets(data: bytes) -> dict[TopicPartition, int]:
 
 
 def encode_partition_metadata(topic_id: bytes) -> bytes:
-    """`partition.metadata`."""
+    """Encode the `partition.metadata` file, which holds the topic id."""
     return f"version: 0\ntopic_id: {uuids.to_text(topic_id)}".encode()
 
 
 def decode_partition_metadata(data: bytes) -> bytes:
-    """The topic id. Raises `LogDamaged`."""
+    """The topic id in a `partition.metadata` file. Raises `LogDamaged`."""
     try:
         lines = data.decode().split("\n")
         fields = dict(line.split(": ", 1) for line in lines if line.strip())

@@ -16,19 +16,23 @@ from barnabas.server.log.files import FilePool
 from barnabas.server.log.segment import Segment, create_files
 from barnabas.server.log.shortage import NO_INODES, lacking
 
-#: Producers are refused when a volume has fewer free inodes. The rest is for checkpoints and metadata.
+#: Producers are refused when a volume has fewer free inodes than this. The remaining inodes are
+#: kept for checkpoints and metadata.
 INODE_RESERVE: Final = 32
-#: A new partition takes five, and three jobs may make partitions at once.
+#: The inodes to allow for each new partition. It takes five, and three jobs may be creating
+#: partitions at the same time.
 INODES_PER_NEW: Final = 15
-#: A partition in use adds its leader epochs, its manifest and a producer snapshot.
+#: The inodes that an existing partition may still need: for its leader epoch checkpoint, its
+#: manifest and a producer snapshot.
 INODES_LATER: Final = 3
 
 
 def try_partitions(home: LogDirectory, bare_disk: Disk, new: Sequence[tuple[str, bytes]]) -> None:
-    """`make_partitions`, unless a resource is missing. Blocks. Raises `OSError`.
+    """Like `make_partitions`, but fail instead of waiting for a missing resource.
 
-    It does not wait for the resource, and leaves nothing behind then. Otherwise a topic that is too large
-    would take the last of a volume from the others, and could not even be deleted.
+    After such a failure it removes the directories that it created. Otherwise a topic that is too
+    large would use up the volume for all other topics, and could not even be deleted. Blocks.
+    Raises `OSError`.
     """
     needed = 2 * INODE_RESERVE + INODES_PER_NEW * len(new) + INODES_LATER * len(home.partitions)
     if 0 <= bare_disk.free_inodes(home.path) < needed:
@@ -44,12 +48,14 @@ def try_partitions(home: LogDirectory, bare_disk: Disk, new: Sequence[tuple[str,
 
 
 def make_partitions(disk: Disk, new: Sequence[tuple[str, bytes]]) -> None:
-    """Make an empty partition in each (path, topic id). Blocks.
+    """Create an empty partition for each (path, topic id). Blocks. Raises `OSError`.
 
-    When this returns all of it survives a power cut; what an earlier crash leaves is completed by
-    the next call. Contents are synced together before they get their names, and the names before
-    anything is appended: a handful of commits of the file system for any number of partitions.
-    Raises `OSError`.
+    When this returns, the partitions survive a power cut. If a crash interrupts it, the next call
+    completes the work.
+
+    All file contents are synced together before the files get their final names, and the names are
+    synced before anything is appended. That takes a handful of file system commits for any number
+    of partitions.
     """
     files: list[File] = []
     try:

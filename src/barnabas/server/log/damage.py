@@ -1,7 +1,7 @@
-"""Damage at rest: which offsets of a segment cannot be read, and the check that finds them.
+"""Finds corruption in a stored segment, and describes which offsets cannot be read.
 
-The check continues after a bad batch. What is still good may be the only copy, and another replica
-that is damaged elsewhere needs it.
+The check continues after a bad batch. The intact batches that follow may be the only copy, and a
+replica that is damaged at other offsets needs them for its repair.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from barnabas.server.log.segment import Segment, read_fingerprint
 
 STEP_BYTES: Final = 1 << 20
 STEP_BATCHES: Final = 512
-#: Base offset, leader epoch and magic of a batch. Its checksum covers none of them.
+#: The base offset, leader epoch and magic of a batch. The batch's checksum covers none of them.
 _UNCHECKED: Final = Struct(">q4xib")
 
 BAD_BYTES: Final = "a batch is damaged or has a wrong checksum"
@@ -36,10 +36,11 @@ BAD_TXN_INDEX: Final = "a transaction index is missing or damaged"
 
 
 class Damage(NamedTuple):
-    """The offsets from `start` up to `end` cannot be read. If the two are equal no record is lost,
-    and the segment only has to be rewritten.
+    """A damaged range of a log: the offsets from `start` up to `end` cannot be read.
 
-    In the segment at `base` the good bytes end at `position` and continue at `resume`.
+    If the two are equal, no record is lost, and the segment only has to be rewritten. `base` is the
+    segment's base offset. In its file, the bad bytes begin at `position`, and intact data continues
+    at `resume`.
     """
 
     start: int
@@ -63,11 +64,17 @@ class IntactBatch(NamedTuple):
 
 
 class SegmentCheck:
-    """Reads one segment in steps and collects its `damage`.
+    """Reads one segment in steps, and collects what is wrong with it in `damage`.
 
-    The file should have `size` bytes, with offsets below `limit`. `lacks_tail`: it is known to end too
-    early. `epochs`, if given, is what the batches' leader epochs are compared with. `closed`: its
-    time index is complete.
+    Args:
+        disk: The file system.
+        segment: The segment to check.
+        size: The size that its `.log` file should have.
+        limit: All of its offsets should be below this.
+        lacks_tail: True if the file is already known to end too early.
+        epochs: If given, the batches' leader epochs are compared with these.
+        closed: True if the segment is no longer written to. Only then is its time index checked.
+        compacted: True for a compacted topic, where `epochs` may be incomplete.
     """
 
     def __init__(
@@ -105,7 +112,7 @@ class SegmentCheck:
         self.done = False
 
     def step(self) -> list[IntactBatch]:
-        """The next good batches, about `STEP_BYTES` of them. Blocks. Raises `OSError`."""
+        """Check about `STEP_BYTES` more, and return the intact batches. Blocks. Raises `OSError`."""
         found: list[IntactBatch] = []
         if self._entries is None:
             index = read_file(self._disk, self._index_path, MAX_INDEX_BYTES) or b""
@@ -136,7 +143,7 @@ class SegmentCheck:
         return found
 
     def step_or_give_up(self) -> list[IntactBatch]:
-        """`step`, but if the device fails a read, the rest of the segment counts as damaged."""
+        """Like `step`, but after an I/O error the rest of the segment counts as damaged."""
         place = self._position, self._next_offset, list(self.damage)
         try:
             return self.step()
@@ -148,17 +155,18 @@ class SegmentCheck:
             return []
 
     def run(self) -> list[Damage]:
-        """All steps at once. Blocks. Raises `OSError`."""
+        """Check the whole segment, and return its damage. Blocks. Raises `OSError`."""
         while not self.done:
             self.step()
         return self.damage
 
     def _is_foreign(self, batch: IntactBatch) -> bool:
-        """Whether a valid first batch is not the one that the segment had."""
+        """Whether the file was replaced: its first batch is valid, but has another fingerprint."""
         known = self._segment.fingerprint if batch.base == self._base else 0
         return bool(known) and read_fingerprint(self._disk, self._segment) not in (0, known)
 
     def _take(self, blocks: Blocks, end: int) -> IntactBatch | None:
+        """Check the next batch and move past it. Returns None, without moving, if it is bad."""
         position = self._position
         valid = valid_batch(blocks, position, end)
         if valid is None:
@@ -173,7 +181,8 @@ class SegmentCheck:
             return None
         while self._entry is not None and self._entry[1] < position + size:
             relative, where = self._entry
-            # Kafka may name a later offset than that of the batch, and fills an open index with zeros.
+            # Two oddities of Kafka's indexes are not damage: an entry may name a later offset than
+            # that of its batch, and an open index is padded with zeros.
             self._index_bad |= where != 0 and (where != position or self._base + relative < base)
             self._entry = next(self._entries or iter(()), None)
         if self._times is not None:
@@ -184,7 +193,11 @@ class SegmentCheck:
         return batch
 
     def _fits(self, blocks: Blocks, batch: IntactBatch, epoch: int, behind: int, end: int) -> bool:
-        """Whether a jump in offsets or epochs agrees with the next batch, or is a flipped bit."""
+        """Whether a jump in offsets or epochs is real, judging by the batch that follows.
+
+        False means that a bit has flipped in a field that no checksum covers. `behind` is the
+        position of the following batch.
+        """
         following = None
         if behind + _UNCHECKED.size <= end:
             at = blocks.find(behind, _UNCHECKED.size)
@@ -197,7 +210,8 @@ class SegmentCheck:
         expected = self._epochs.epoch_for_offset(batch.base)
         if expected in (-1, epoch):
             return True
-        # A copy of a compacted log may not know every epoch, but its batches are still in order.
+        # A replica of a compacted log may not know every epoch. So only check that the epochs of
+        # its batches do not decrease.
         if self._compacted and (following or epoch <= self._epochs.latest):
             return self._epoch <= epoch and not (following and 0 <= following[1] < epoch)
         if following is None:
@@ -205,7 +219,7 @@ class SegmentCheck:
         return bool(following[1] != self._epochs.epoch_for_offset(following[0]))
 
     def _pass_over(self, file: File, end: int) -> bool:
-        """Record bad bytes and skip them; false if no valid batch follows."""
+        """Record the bad bytes as damage, and skip them. Returns False if no valid batch follows."""
         found = next_valid_batch(file, self._position, end, self._next_offset, self._limit)
         if found is None:
             return False
@@ -220,6 +234,7 @@ class SegmentCheck:
         return True
 
     def _finish(self, tail: str | None) -> None:
+        """End the check. `tail` is the reason why the rest of the segment is lost, if it is."""
         self.done = True
         start, base, position = self._next_offset, self._base, self._position
         if tail is not None:

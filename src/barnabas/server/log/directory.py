@@ -1,4 +1,4 @@
-"""`LogDirectory`: one entry of `log.dirs` and the files at its top."""
+"""`LogDirectory`: one entry of `log.dirs`, with its lock, checkpoints and clean-shutdown marker."""
 
 from __future__ import annotations
 
@@ -25,14 +25,17 @@ _IGNORED_DIRS: Final = frozenset(
 
 
 class BadDirectory(Exception):
-    """A log directory that must not be used: foreign content, wrong ids. The message is for the
-    operator.
+    """A log directory must not be used, because it has foreign content or the wrong ids.
+
+    The message is written for the operator.
     """
 
 
 class Unformatted(OSError):
-    """A log directory without `meta.properties` among formatted ones: a new one, or a disk that is
-    not mounted. It counts as offline until the metadata shows which it is.
+    """A log directory has no `meta.properties`, although the node's other directories do.
+
+    It is either new, or on a disk that is not mounted. It counts as offline until the metadata
+    shows which.
     """
 
     def __init__(self, path: str) -> None:
@@ -40,7 +43,7 @@ class Unformatted(OSError):
 
 
 class MetaProperties(NamedTuple):
-    """`meta.properties` of one directory; `directory_id` is `None` where it was not given yet."""
+    """The content of a directory's `meta.properties`. `directory_id` is None until assigned."""
 
     cluster_id: str
     node_id: int
@@ -48,12 +51,16 @@ class MetaProperties(NamedTuple):
 
 
 class LogDirectory:
-    """A locked log directory. Its methods block.
+    """One log directory, which the node locks while it runs. The methods block.
 
-    `clean`: it was stopped cleanly (the marker is gone since). `broker_epoch`: the epoch in the
-    marker, or -1. `partitions`: topic-partition to directory path, without `__cluster_metadata-0`,
-    which the broker must not manage. `doomed`: paths of `-delete` directories, `strays` and
-    `futures` of those kinds.
+    Attributes:
+        clean: Whether the last stop was clean. `load` sets it, and then deletes the marker.
+        broker_epoch: The epoch in the clean-shutdown marker, or -1.
+        partitions: The path of each partition's directory. `__cluster_metadata-0` is left out,
+            because the broker must not manage it.
+        doomed: The paths of the `-delete` directories.
+        strays: The paths of the `-stray` directories.
+        futures: The paths of the `-future` directories.
     """
 
     def __init__(self, disk: Disk, path: str) -> None:
@@ -62,10 +69,10 @@ class LogDirectory:
         self.volume = Volume()
         self.clean = False
         self.copied = False
-        """Set before `load` if its files are known to be copies."""
+        """Set before `load` if the directory's files are known to be copies of the originals."""
         self.broker_epoch = -1
         self.had_partitions = False
-        """Whether there were any when it was loaded."""
+        """Whether the directory held any partitions when it was loaded."""
         self.offline: OSError | None = None
         self.meta: MetaProperties | None = None
         self.partitions: dict[TopicPartition, str] = {}
@@ -80,9 +87,9 @@ class LogDirectory:
         self._written: dict[str, bytes] = {}
 
     def lock(self) -> None:
-        """Make the directory when needed and take its lock, which excludes Kafka, too.
+        """Create the directory if needed, and lock it. The lock keeps Apache Kafka out too.
 
-        Raises `BlockingIOError` when another process holds it, `OSError`.
+        Raises `BlockingIOError` if another process holds the lock, and `OSError`.
         """
         make_durable_dirs(self.disk, self.path)
         self._unlock = self.disk.lock(f"{self.path}/{names.LOCK}")
@@ -94,7 +101,7 @@ class LogDirectory:
             self._unlock = None
 
     def read_meta(self) -> MetaProperties | None:
-        """`meta.properties`, `None` when the directory is not formatted. Raises `BadDirectory`."""
+        """Read `meta.properties`. None if the directory is unformatted. Raises `BadDirectory`."""
         path = f"{self.path}/{names.META_PROPERTIES}"
         try:
             data = read_file(self.disk, path, MAX_PROPERTIES_BYTES)
@@ -104,15 +111,19 @@ class LogDirectory:
         return self.meta
 
     def write_meta(self, meta: MetaProperties) -> None:
-        """Format the directory, or give it its id."""
+        """Write `meta.properties` durably, to format the directory or to assign its id."""
         replace_file(self.disk, f"{self.path}/{names.META_PROPERTIES}", encode_meta(meta))
         self.meta = meta
 
     def load(self, neighbours: Sequence[str] = ()) -> None:
-        """Scan for partitions, read checkpoints, note and delete the clean-shutdown marker.
+        """List the partitions, read the checkpoints, restore the journal, and set `clean`.
 
-        Raises `BadDirectory` for a directory that is not a partition and for a damaged journal,
-        `LogDamaged` for a broken high watermark file (other broken ones count as absent, as in Kafka).
+        The clean-shutdown marker is deleted. `neighbours` are the node's log directories, in which
+        journal entries may also find their partitions.
+
+        Raises `BadDirectory` for a subdirectory that is not a partition, and for a damaged journal.
+        Raises `LogDamaged` for a broken high watermark checkpoint. Broken recovery point and
+        cleaner checkpoints count as absent, as in Kafka.
         """
         self._scan()
         self.had_partitions = bool(self.partitions)
@@ -123,7 +134,9 @@ class LogDirectory:
         path = f"{self.path}/{names.CLEAN_SHUTDOWN}"
         data = read_file(self.disk, path, MAX_PROPERTIES_BYTES)
         if data is not None and self.disk.exists(f"{self.path}/{names.JOURNAL_GUARD}"):
-            # The marker is of an older copy, or of an older release that refused to start here.
+            # A clean stop removes the journal's guard directory, so this marker is stale. It comes
+            # from an older copy of the directory, or from an older release that refused to start
+            # here.
             _remove_durably(self.disk, path)
             data = None
         self.clean = data is not None
@@ -227,7 +240,7 @@ def encode_meta(meta: MetaProperties) -> bytes:
 
 
 def decode_meta(data: bytes) -> MetaProperties:
-    """Version 1, or 0 of a node that had been run with ZooKeeper. Raises `ValueError`."""
+    """Parse `meta.properties` of version 1, or of ZooKeeper's version 0. Raises `ValueError`."""
     fields: dict[str, str] = {}
     for line in data.decode().splitlines():
         line = line.strip()
@@ -248,12 +261,15 @@ def decode_meta(data: bytes) -> MetaProperties:
 
 
 def reserved_id(uuid: bytes) -> bool:
-    """Kafka keeps the first hundred UUIDs for itself."""
+    """Whether this is one of the first hundred UUIDs, which Kafka reserves."""
     return int.from_bytes(uuid, "big") < 100
 
 
 def _broker_epoch(data: bytes) -> int:
-    """The epoch in a clean-shutdown file; an empty or unreadable one still means clean."""
+    """The broker epoch in a clean-shutdown marker, or -1 if the marker is empty or unreadable.
+
+    Such a marker still means that the stop was clean.
+    """
     _, found, rest = data.decode(errors="replace").partition('"brokerEpoch":')
     text = rest.strip(" }\r\n")
     return int(text) if found and text.lstrip("-").isdigit() else -1

@@ -8,11 +8,11 @@ from typing import Final
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE})
-"""The errors for a lack of file descriptors. Only opening a file raises them."""
+"""The errno values that mean a lack of file descriptors. Only opening a file raises them."""
 
 
 class StorageError(KafkaError):
-    """The log directory failed: KAFKA_STORAGE_ERROR (56) for every use of its logs from then on."""
+    """The log directory has failed. Every later use of its logs gets KAFKA_STORAGE_ERROR (56)."""
 
     def __init__(self, message: str | None = None) -> None:
         super().__init__(ErrorCode.KAFKA_STORAGE_ERROR, message)
@@ -26,9 +26,9 @@ class OffsetOutOfRange(KafkaError):
 
 
 class LogDamaged(KafkaError):
-    """File contents that differ from what was written (bit rot, outside changes).
+    """A file's contents differ from what was written, because of bit rot or outside changes.
 
-    A fetch that hits them gets CORRUPT_MESSAGE (2), as in Kafka.
+    A fetch that reaches such bytes gets CORRUPT_MESSAGE (2), as in Kafka.
     """
 
     def __init__(self, message: str) -> None:
@@ -47,8 +47,8 @@ class Exhausted(OSError):
 
 
 class ReadFailed(OSError):
-    """The device has failed a call that changes nothing. What was written is as safe as before."""
+    """The device failed a read-only call. Data that was written is as safe as before."""
 
 
 class NotCreated(StorageError):
-    """A new partition has no files yet, for lack of a resource."""
+    """A new partition could not be created, for lack of a resource such as disk space."""

@@ -1,7 +1,7 @@
-"""A bounded set of open files.
+"""`FilePool`: a bounded cache of open files. Used on the event loop only.
 
-Used on the event loop only. A file that a job on the executor works with is pinned: a pinned file
-is never closed, because its descriptor could be given to another file in the middle of a read.
+A file is *pinned* while a job on the executor uses it. A pinned file is never closed, because its
+descriptor could be given to another file in the middle of a read.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ from barnabas.server.log.index_windows import IndexWindows
 
 DEFAULT_LIMIT: Final = 512
 MIN_LIMIT: Final = 16
-"""One operation holds up to four files at once without pinning them: they must stay open."""
+"""The smallest limit of a pool. One operation uses up to four files without pinning them, and they
+must all stay open.
+"""
 
 
 class FilePool:
-    """Open files by path, the least recently used closed beyond `limit` (pinned ones excepted)."""
+    """Keeps files open by path. Above `limit`, it closes the least recently used unpinned ones."""
 
     def __init__(self, disk: Disk, limit: int = DEFAULT_LIMIT) -> None:
         self.disk = disk
         self.limit = max(limit, MIN_LIMIT)
         self.windows = IndexWindows()
-        """What was read lately of the offset indexes among them."""
-        self._files: dict[str, File] = {}  # in order of use
+        """Caches recently read parts of the open offset indexes."""
+        self._files: dict[str, File] = {}  # least recently used first
         self._pins: dict[str, int] = {}
         self._doomed: dict[str, list[File]] = {}  # dropped while pinned
 
@@ -37,7 +39,8 @@ class FilePool:
         file = files.pop(path, None)
         if file is None:
             if len(files) >= self.limit:
-                # A tenth at a time, so that a wide working set does not scan the pins for every file.
+                # Close a tenth of the pool at a time, so that a large working set does not cause a
+                # scan of the pool for every file it opens.
                 self._evict(max(1, self.limit // 10))
             try:
                 file = self.disk.open(path, create=create)
@@ -54,7 +57,7 @@ class FilePool:
         return file
 
     def unpin(self, paths: Iterable[str]) -> None:
-        """Release a file returned by `pin`."""
+        """Undo one `pin` of each of these paths."""
         pins = self._pins
         for path in paths:
             left = pins[path] - 1
@@ -66,7 +69,7 @@ class FilePool:
                 doomed.close()
 
     def drop(self, path: str) -> None:
-        """Forget `path` (renamed or removed); closed now, or at its last `unpin`."""
+        """Forget a file that is renamed or removed. It is closed now, or at its last `unpin`."""
         file = self._files.pop(path, None)
         if file is None:
             return
@@ -80,7 +83,7 @@ class FilePool:
         self._evict(len(self._files))
 
     def close(self) -> None:
-        """Close everything, what is pinned with its last pin; the pool can be used again."""
+        """Close all files, pinned ones at their last `unpin`. The pool can be used again."""
         for path in list(self._files):
             self.drop(path)
 

@@ -1,11 +1,13 @@
 """Makes a log's indexes, producer snapshot and epochs durable, so its recovery point can move.
 
-Apart from `LogManager.truncate`, which waits for it, only this module writes the epochs of an open
-log. So older content never replaces newer.
+Recovery trusts everything below the recovery point without reading it, so all of that must be on
+disk first. The caller syncs the log's batches. This module then syncs the index files, and writes a
+producer snapshot and the leader epoch checkpoint. Only after that may the new recovery point be
+checkpointed. At a clean stop it also writes the last time index entry, and a snapshot at the log's
+end.
 
-Everything below the recovery point is on disk. For a log whose data is durable, the steps are, in
-order: sync the index files, write a producer snapshot, write the epochs. Then the recovery point may
-be checkpointed. A clean stop also writes the last time index entry and a snapshot at the log's end.
+Only this module and `LogManager.truncate` write the epoch checkpoint of an open log, and a
+truncation waits for a running flush. So older content never replaces newer content.
 """
 
 from __future__ import annotations
@@ -22,15 +24,17 @@ from barnabas.server.log.producer_log import snapshot_path, stray_snapshots
 from barnabas.server.log.segment import Segment
 
 SNAPSHOT_EVERY_BYTES: Final = 16 << 20
-"""A checkpoint takes a producer snapshot when so much was appended since the last one: recovery
-replays no more headers than that."""
+"""A flush takes a producer snapshot once this many bytes were appended since the last one. That
+limits how much of the log recovery has to replay.
+"""
 
 
 def settle_together(disk: Disk, some: Sequence[Flush]) -> None:
-    """Perform these flushes. Blocks. Raises `OSError`.
+    """Carry out the flushes of several logs together. Blocks. Raises `OSError`.
 
-    Contents are synced together before they get their names, and so are the names: a few commits of
-    the file system for any number of logs. Up to five files of each are open at once.
+    All file contents are synced together, then the files are renamed, and then the directories are
+    synced. That takes a few file system commits for any number of logs. Up to five files of each
+    log are open at the same time.
     """
     files: list[File] = []
     try:
@@ -50,7 +54,12 @@ def settle_together(disk: Disk, some: Sequence[Flush]) -> None:
 
 
 class Flush:
-    """The work for one log, fixed on the event loop; `settle_together` does it, `done` records it."""
+    """The work that lets one log's recovery point advance to `offset`.
+
+    It is created on the event loop, which fixes what is to be written. `settle_together` does the
+    work on the executor, and `done` records the result in the log. `closing` is true at a clean
+    stop.
+    """
 
     def __init__(self, log: Log, *, closing: bool) -> None:
         segment = log.segments[-1]
@@ -65,7 +74,8 @@ class Flush:
         text = log.epochs.encode()
         self._epochs = text if text != log.epochs_written else None
         taken = [*log.snapshots, self.offset] if self._snapshot is not None else log.snapshots
-        # Between two rolls only the newest snapshot is of use; at a stop Kafka's rule holds.
+        # Of the snapshots within a segment, only the newest is useful. `stray_snapshots` picks the
+        # others, by the rule that Kafka applies too.
         self._strays = stray_snapshots(taken, log.bases) if self._snapshot is not None else []
         self._clean_indexes = log.recovery_point >= self.offset and not self._time_entry
 
@@ -81,8 +91,9 @@ class Flush:
 
     @property
     def has_names(self) -> bool:
-        """Whether a file may be new and its name unsynced: a segment's first aborted transaction
-        creates one.
+        """Whether the partition's directory must be synced for a new transaction index.
+
+        A segment's first aborted transaction creates that file.
         """
         return self._segment.has_txns and not self._clean_indexes
 
@@ -90,12 +101,13 @@ class Flush:
     def needed(self) -> bool:
         """Whether there is anything to do."""
         if self._log.offline is not None or self._log.durable_offset < self.offset:
-            return False  # the directory failed, or the log was cut meanwhile
+            return False  # the directory failed, or the log was truncated meanwhile
         return not (self._clean_indexes and self._snapshot is None and self._epochs is None)
 
     def write(self, disk: Disk, files: list[File]) -> list[str]:
-        """Write what is new, and add the open files, which are to be synced. Returns the paths
-        whose contents were written under temporary names.
+        """Write the new contents, and add the open files to `files` for the caller to sync.
+
+        Returns the final paths of the files that were written under temporary names.
         """
         log, path = self._log, self._segment.path
         if not self._clean_indexes:
@@ -135,11 +147,11 @@ class Flush:
         if self.offset in log.snapshots or self.offset <= log.log_start_offset:
             return False
         if closing:
-            # Without producers and without any snapshot an empty one is redundant. (A roll that is
-            # not durable yet will bring one.)
+            # An empty snapshot is redundant if the log has no producers and no other snapshot. A
+            # roll that is not durable yet counts as a snapshot, because it will write one.
             rolling = log.durable_offset < self.offset and len(log.bases) > 1
             return rolling or bool(log.producers.producers or log.snapshots)
         base, position = log.snapshot_position
         if base != self._segment.base_offset:
-            position = 0  # at its base there is the one of the roll
+            position = 0  # the roll took a snapshot at this segment's base
         return self._segment.size - position >= SNAPSHOT_EVERY_BYTES

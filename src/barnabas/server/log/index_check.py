@@ -1,7 +1,7 @@
-"""Whether a segment's time index and transaction index agree with its batches.
+"""Checks that a segment's time index and transaction index agree with its batches.
 
-No checksum covers these files. A wrong time index makes a search by time skip records, and a wrong
-transaction index shows aborted records to `read_committed` consumers or hides committed ones.
+No checksum covers these files. A wrong time index makes a search by time skip records. A wrong
+transaction index shows aborted records to `read_committed` consumers, or hides committed ones.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _LOW_ATTRIBUTES_AT = 22
 
 
 class TimeIndexCheck:
-    """Takes the batches of a closed segment in order. Making one blocks, and may raise `OSError`."""
+    """Checks the time index of a closed segment. Pass each batch to `take`, in order.
+
+    The constructor reads the index, so it blocks and may raise `OSError`.
+    """
 
     def __init__(self, disk: Disk, segment: Segment) -> None:
         data = read_file(disk, segment.file(names.TIME_INDEX), MAX_INDEX_BYTES) or b""
@@ -36,7 +39,7 @@ class TimeIndexCheck:
         self._wrong = False
 
     def take(self, last_offset: int, timestamp: int) -> None:
-        """An entry has the largest timestamp up to its batch."""
+        """Check the entries up to this batch. Each must hold the largest timestamp so far."""
         self._largest = max(self._largest, timestamp)
         while self._entry is not None and self._base + self._entry[1] <= last_offset:
             self._indexed = self._entry[0]
@@ -44,14 +47,16 @@ class TimeIndexCheck:
             self._entry = next(self._entries, None)
 
     def agrees(self) -> bool:
-        """Call after the last batch."""
+        """Whether the index is correct. Call this after the last batch."""
         return not self._wrong and self._entry is None and self._indexed == self._largest
 
 
 class TxnIndexCheck:
-    """Takes the batches of a segment in order. Making one blocks, and may raise `OSError`.
+    """Checks the transaction index of a segment. Pass each batch to `take`, in order.
 
-    Transactions that are open at the segment's base are known only if a producer snapshot is there.
+    The transactions that are already open at the segment's base are known only if a producer
+    snapshot exists at that offset. The constructor reads both files, so it blocks and may raise
+    `OSError`.
     """
 
     def __init__(self, disk: Disk, segment: Segment, limit: int) -> None:
@@ -60,7 +65,8 @@ class TxnIndexCheck:
         # The writer may be adding entries for batches from `limit` on.
         self._entries = deque(each for each in entries if each.last_offset < limit)
         self._wrong = False
-        #: By producer id: the first known offset of its open transaction, and its last marker.
+        #: By producer id: `_open` has the first known offset of the open transaction, and `_ended`
+        #: the offset of the last marker.
         self._open: dict[int, int] = {}
         self._ended: dict[int, int] = {}
         try:
@@ -74,7 +80,11 @@ class TxnIndexCheck:
                 self._ended[each.producer_id] = segment.base_offset - 1
 
     def take(self, batch: memoryview) -> None:
-        """An abort marker after records needs an entry that covers them, and no earlier ones."""
+        """Check one batch against the index.
+
+        An abort marker that ends a transaction with records must have an entry. The entry must
+        cover those records, and none of the producer's earlier transactions.
+        """
         if batch[_MAGIC_AT] < 2 or not batch[_LOW_ATTRIBUTES_AT] & TRANSACTIONAL_BIT:
             return
         header = read_header(batch)
@@ -86,7 +96,7 @@ class TxnIndexCheck:
         try:
             marker = end_marker(header, batch)
         except LogDamaged:
-            return  # it ended no transaction when it was appended
+            return  # an unreadable marker ended no transaction when it was appended
         first = self._open.pop(producer, None)
         if self._entries and self._entries[0].last_offset == offset:
             entry = self._entries.popleft()
@@ -94,7 +104,8 @@ class TxnIndexCheck:
             self._wrong |= (
                 entry.producer_id != producer
                 or not self._ended.get(producer, -1) < entry.first_offset <= latest
-                # Too high a stable offset ends a reader's search before the entries that it needs.
+                # If the last stable offset is too high, a reader stops searching before it has
+                # found all the entries that it needs.
                 or entry.last_stable_offset > min(self._open.values(), default=offset + 1)
                 or (marker is not None and marker[0].commit)
             )
@@ -104,5 +115,5 @@ class TxnIndexCheck:
             self._ended[producer] = offset
 
     def agrees(self) -> bool:
-        """Call after the last batch."""
+        """Whether the index is correct. Call this after the last batch."""
         return not self._wrong and not self._entries

@@ -1,7 +1,8 @@
 """Caches recently read parts of offset indexes, because sequential readers need the next entries.
 
-Finding the end of a response's last whole batch takes two or three index reads, and each costs as
-much as all other work for the partition.
+A fetch response should end at a batch boundary. Without the cache, finding one takes two or three
+reads of the index, and each read costs as much as all the other work for that partition. A *window*
+is the cached part of one index.
 """
 
 from __future__ import annotations
@@ -14,14 +15,15 @@ from barnabas.server.log.errors import WouldBlock
 from barnabas.server.log.lookup import WHOLE, pread_nowait
 
 WINDOW_BYTES: Final = 1000 * offset_index.WIDTH
-"""Four megabytes of a log, or a gigabyte of one with large batches. More would have to be asked for first
-(`HostFile.pread_nowait`)."""
+"""The size of a window. It covers four megabytes of a log, or a gigabyte if the batches are large.
+A larger read would first have to check the page cache (`HostFile.pread_nowait`).
+"""
 WINDOWS_MAX: Final = 128
-"""Of all logs of a node together: a megabyte."""
+"""The most windows that a node keeps for all its logs. They take a megabyte."""
 
 
 class _Window:
-    """Entries of the index in `file`, up to byte `stop`."""
+    """Consecutive entries of the index `file`, which end at its byte `stop`."""
 
     __slots__ = ("data", "file", "first", "last", "stop")
 
@@ -29,16 +31,17 @@ class _Window:
         self.file = file
         self.data = data
         self.stop = start + len(data)
-        #: The positions that its first entry names (0: those before it are answered, too), and its last.
+        #: The log positions in the first and the last entry. `first` is 0 for a window at the start
+        #: of the index, which also serves the positions before its first entry.
         self.first = offset_index.position_at(data, 0) if start else 0
         self.last = offset_index.position_at(data, len(data) - offset_index.WIDTH)
 
 
 class IndexWindows:
-    """Used on the event loop only.
+    """The cached windows of a node, at most one for each index. Used on the event loop only.
 
-    Entries that are written stay as they are while a file is open: code that truncates or replaces
-    an index first drops it from the pool (`Segment.forget`).
+    A window cannot go stale, because written entries never change while their file is open. Code
+    that truncates or replaces an index first drops it from the file pool (`Segment.forget`).
     """
 
     __slots__ = ("_windows",)
@@ -50,8 +53,10 @@ class IndexWindows:
         return len(self._windows)
 
     def position(self, index: File, nbytes: int, target: int) -> int:
-        """The position of the last entry at or below file position `target`, else 0, of an index that
-        holds `nbytes`. Raises `WouldBlock`, `OSError`."""
+        """The highest indexed log position at or below `target`, or 0 if there is none.
+
+        `nbytes` is the size of the index. Raises `WouldBlock` and `OSError`.
+        """
         if nbytes < offset_index.WIDTH:
             return 0
         window = self._windows.get(index.path)
@@ -68,7 +73,7 @@ class IndexWindows:
         windows = self._windows
         start = offset_index.entry_before(index, nbytes, target, pread_nowait)
         data = index.pread_nowait(min(WINDOW_BYTES, nbytes - start), start)
-        if data is None:  # the entry itself may be in memory
+        if data is None:  # the window is not cached, but the page with the entry may be
             data = pread_nowait(index, min(WHOLE + offset_index.WIDTH, nbytes - start), start)
         if len(data) < offset_index.WIDTH:
             raise WouldBlock  # the file is truncated: the full lookup reports that

@@ -1,7 +1,8 @@
-"""Whether the segments of a log join up, checked when it is opened.
+"""Finds lost or replaced segments when a log is opened.
 
-A segment that the manifest lists costs one `stat`. Any other must end where the next one begins, unless
-compaction can explain the gap.
+The manifest (`manifest.py`) lists the segments that a partition should have, so a listed segment is
+checked with one `stat` of its size. A segment that is not listed must end at the offset where the
+next one begins, unless compaction can explain the gap.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ logger = logging.getLogger("barnabas.server")
 
 
 def set_aside_foreign(disk: Disk, directory: str, manifest: dict[int, Listed]) -> None:
-    """Rename the last listed segment if it has other records, so that it counts as lost.
+    """Rename the manifest's last segment if its file was replaced by one with other records.
 
-    Call before recovery, which would take epochs, producers and the log end from it. Blocks.
+    The segment then counts as lost. Call this before recovery, which would otherwise take the
+    epochs, the producers and the log end from that file. Blocks.
     """
     if not manifest:
         return
@@ -47,7 +49,10 @@ def set_aside_foreign(disk: Disk, directory: str, manifest: dict[int, Listed]) -
 def restore_first(
     disk: Disk, directory: str, manifest: dict[int, Listed], first_base: int, log_start: int
 ) -> Segment | None:
-    """Replace lost first segments by an empty one, so that the log start does not move."""
+    """Create an empty segment in place of lost oldest segments, so the log start does not move.
+
+    Returns the new segment, or None if nothing above `log_start` was lost.
+    """
     lost = [base for base in manifest if base < first_base]
     if not lost or log_start >= first_base:
         return None
@@ -60,9 +65,10 @@ def restore_first(
 def find_gaps(
     disk: Disk, segments: list[Segment], manifest: dict[int, Listed], compacted_below: int
 ) -> list[Damage]:
-    """Offsets that are missing between segments; sets their `listed_size` and `fingerprint`.
+    """Find the offsets that are missing between segments. Blocks. Raises `OSError`.
 
-    Below `compacted_below` only the manifest can prove a gap. Blocks. Raises `OSError`.
+    Also sets `listed_size` and `fingerprint` of each closed segment. Below the offset
+    `compacted_below`, compaction may have left gaps, so only the manifest can prove a loss there.
     """
     found: list[Damage] = []
     listed = list(manifest)
@@ -87,7 +93,7 @@ def find_gaps(
 
 
 def _end_offset(disk: Disk, segment: Segment, size: int) -> int | None:
-    """The offset after the last batch; None unless the file ends with a batch."""
+    """The offset after a segment's last batch, or None if the file ends with no complete batch."""
     end = segment.base_offset
     with closing(disk.open(segment.path + names.OFFSET_INDEX)) as index:
         nbytes = whole(index.size(), offset_index.WIDTH)
@@ -105,7 +111,7 @@ def _end_offset(disk: Disk, segment: Segment, size: int) -> int | None:
 
 
 def _is_sparse(disk: Disk, segment: Segment) -> bool:
-    """Whether offsets are missing within a segment: its topic was compacted once."""
+    """Whether offsets are missing within a segment, which shows that it was once compacted."""
     expected = segment.base_offset
     with closing(disk.open(segment.path + names.LOG)) as file:
         try:

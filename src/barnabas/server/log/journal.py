@@ -1,12 +1,42 @@
-"""The format of a journal, which takes a round of small batches over many logs in one write.
+"""The file format of the journal, which makes appends to many logs durable with one sync.
 
-A file is a sequence of frames of one generation, followed by older frames or zeros. A frame is one
-round, with an entry for each log. `journaling.py` writes it, and `journal_restore.py` copies it into
-the segments after a crash.
+Syncing 100 files costs 10 times as much as syncing one. So the small batches that all logs of a
+directory receive in one event loop iteration are written to its journal together, as one *frame*.
+They are written to their segments later. `server/datapath/log/journaling.py` writes the journal. A
+node reads it back only at startup, in `journal_restore.py`.
 
-Each frame begins with a mark that says how much was synced before it was written. That tells damage
-from what a power cut has torn. A file always has a first frame with nothing else, which lies within one
-sector, and is rewritten in place.
+A journal has two files, which are filled in turn and overwritten in place. Each filling has a
+number, its *generation*, which is one higher than the last.
+
+```
+file  = first frame, data frames, then stale frames or zeros
+frame = CRC-32C (4), length (4), generation (8), mark, entries
+entry = ENTRY, the partition directory's name, the batches
+```
+
+An entry says at which position of which segment its batches belong. The *first frame* has no
+entries, and declares the file's generation. Frames of any other generation are stale, and are
+ignored. The first frame lies within one sector, so it can be rewritten without being torn.
+
+Each file goes through these states:
+
+```
+state     meaning                              ends when
+void      holds nothing; generation VOID       the first frame of a generation is written
+filling   frames are appended and synced       the file is full, and the other takes over
+retiring  its batches are written to their     they are all there; the file is void again
+          segments, and synced there
+```
+
+Retiring skips the sync for logs in page-cache mode. A file that has held only such logs is
+overwritten without being made void first. Both files are emptied before a log is truncated,
+repaired, moved or deleted, because the entries name file positions. A clean stop removes them.
+
+A start has to tell two kinds of broken frame apart. A power cut may tear frames that were never
+synced, which is harmless, since nothing counted on them to be durable. A frame that was synced and
+is now unreadable means that acknowledged records may be lost. So each frame begins with a *mark*,
+which records how many bytes of the journal had been synced when the frame was written.
+`lacks_synced` compares the marks with what is still readable.
 """
 
 from __future__ import annotations
@@ -19,43 +49,66 @@ from barnabas.ports import Buffer
 from barnabas.records.checksum import crc32c
 
 CAPACITY: Final = 16 << 20
-"""The most bytes in one file,"""
+"""The largest size of one journal file."""
 GROWTH: Final = 256 << 10
-"""and the zeros by which the file grows at a time: a sync that changes its size costs twice as much."""
+"""A file is extended by this many zeros at a time, because a sync that also changes the file's size
+costs twice as much.
+"""
 
 RANDOM_GENERATIONS: Final = 1 << 62
-"""A process counts generations from a random number above this, so no record can pose as a frame.
-0.1 and 0.2 counted from 0."""
+"""A process starts counting generations at a random number at or above this.
+
+A producer cannot guess the number, so the bytes of a record cannot be mistaken for a frame.
+Releases 0.1 and 0.2 counted from 0.
+"""
 VOID: Final = 0
 """The generation of a file that holds nothing."""
 CRC_BYTES: Final = 4
 _FRAME: Final = Struct(">IQ")
-"""Bytes of the entries, and the generation. Before them stands the CRC-32C of all that follows it."""
+"""A frame's header after its CRC: the length of its mark and entries, and its generation.
+
+The CRC-32C covers this header and the rest of the frame.
+"""
 HEAD_BYTES: Final = CRC_BYTES + _FRAME.size
 ENTRY: Final = Struct(">H16sQII")
-"""Bytes of the partition's name; topic id; base offset of the segment; position and bytes there."""
+"""The header of an entry.
+
+Its fields are the length of the partition's name, the topic id, the segment's base offset, the
+position in the segment's file, and the length of the batches.
+"""
 _MARK: Final = b"barnabas:synced\0"
-"""In place of the topic id, in an entry without name and bytes. Its two numbers are the synced bytes
-of the generation before, and of this one. In a first frame they are the file's synced size, and 0."""
+"""Identifies a mark. A mark is encoded as an entry with this topic id, no name and no batches.
+
+In a data frame, the base offset field holds the synced bytes of the previous generation, and the
+position field those of this generation. In a first frame they hold the file's synced size, and 0.
+"""
 EMPTY_FRAME_BYTES: Final = HEAD_BYTES + ENTRY.size
 
 
 def encode_frame(
     entries: list[bytes], nbytes: int, generation: int, synced_before: int, synced: int
 ) -> list[Buffer]:
-    """A frame of `nbytes`, which are `EMPTY_FRAME_BYTES` more than the entries have."""
+    """Encode a frame. `nbytes` is its total size: that of `entries` plus `EMPTY_FRAME_BYTES`.
+
+    `synced_before` and `synced` go into its mark. They are the bytes that are synced so far in the
+    previous generation and in this one.
+    """
     mark = ENTRY.pack(0, _MARK, synced_before, synced, 0)
     frame = b"".join([_FRAME.pack(nbytes - HEAD_BYTES, generation), mark, *entries])
     return [crc32c(frame).to_bytes(CRC_BYTES, "big"), frame]
 
 
 def first_frame(generation: int = VOID, synced_size: int = 0) -> list[Buffer]:
-    """A file's first frame, which invalidates its frames of all other generations."""
+    """Encode a file's first frame, which makes the frames of all other generations stale."""
     return encode_frame([], EMPTY_FRAME_BYTES, generation, synced_size, 0)
 
 
 def lacks_synced(files: list[bytes]) -> bool:
-    """Whether a frame that is known to have been synced is unreadable."""
+    """Whether the journal has lost data that was synced. `files` are its files' contents.
+
+    That is so if a first frame is unreadable, if a file is shorter than its synced size, or if a
+    mark counts more synced bytes of a generation than can be read without a break.
+    """
     whole: dict[int, int] = {}
     needed: list[tuple[int, int]] = []
     for data in files:
@@ -74,6 +127,7 @@ def lacks_synced(files: list[bytes]) -> bool:
 
 
 def _mark(data: bytes, at: int) -> tuple[int, int]:
+    """The two numbers in the mark of the frame at `at`, or zeros if it has no mark."""
     _, kind, first, second, _ = ENTRY.unpack_from(data, at + HEAD_BYTES)
     return (first, second) if kind == _MARK else (0, 0)
 
@@ -84,10 +138,10 @@ def generation_of(data: bytes) -> int:
 
 
 class Entry(NamedTuple):
-    """Bytes of one log's segment, as they were written at `position`."""
+    """A journal entry: batches that belong at `position` in the segment at `base_offset`."""
 
     name: str
-    """Of the partition's directory."""
+    """The name of the partition's directory."""
     topic_id: bytes
     base_offset: int
     position: int
@@ -95,13 +149,15 @@ class Entry(NamedTuple):
 
 
 def read_frames(data: bytes, on_hole: Callable[[int], None] = lambda _: None) -> Iterator[Entry]:
-    """The entries of all whole frames of the first one's generation, in order.
+    """Yield, in order, the entries of all intact frames of the file's current generation.
 
-    `on_hole` gets the position of each broken frame that is not merely the last one.
+    A broken frame is skipped. `on_hole` is called with its position, unless it is merely the last
+    frame.
     """
     generation, at = generation_of(data), 0
     if data and not _end_of_frame(data, 0, generation):
-        # Its head may be what is damaged, so more of the file has to confirm it.
+        # The first frame is broken, and its header may be the damaged part. Report it only if the
+        # file has more than zeros after it.
         length = int.from_bytes(data[CRC_BYTES : CRC_BYTES + 4], "big")
         if data[HEAD_BYTES + length if length < len(data) else 0 :].strip(b"\0"):
             on_hole(0)
@@ -114,7 +170,7 @@ def read_frames(data: bytes, on_hole: Callable[[int], None] = lambda _: None) ->
 
 
 def _end_of_frame(data: bytes, at: int, generation: int) -> int:
-    """0 unless a whole frame of this generation begins at `at`."""
+    """The end of the frame at `at`, or 0 unless it is intact and of this generation."""
     if at + HEAD_BYTES > len(data):
         return 0
     nbytes, number = _FRAME.unpack_from(data, at + CRC_BYTES)
@@ -126,7 +182,10 @@ def _end_of_frame(data: bytes, at: int, generation: int) -> int:
 
 
 def _next_frame(data: bytes, at: int, generation: int) -> int:
-    """Where the next whole frame behind `at` begins; -1 without one."""
+    """Search for the next intact frame after the one at `at`. Returns its position, or -1.
+
+    Only a random generation is searched for, because a record could imitate any other.
+    """
     if generation < RANDOM_GENERATIONS:
         return -1
     mark = generation.to_bytes(8, "big")

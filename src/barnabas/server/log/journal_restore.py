@@ -1,4 +1,31 @@
-"""After a crash, copies the journal back into the logs' files before any log is opened."""
+"""Copies the journal back into the segments at startup, before any log is opened.
+
+After a crash, the journal (`journal.py`) may hold the only durable copy of acknowledged batches.
+`restore` handles one log directory, in these steps:
+
+1. It checks that the journal has both files, and every frame that is known to have been synced. If
+   not, it refuses to start the node until the operator accepts the loss, by creating the file
+   `accept-journal-loss`.
+2. It writes each entry to its position in its segment, oldest generation first, and syncs the
+   segments. Recovery (`recovery.py`) later checks those batches like any others.
+3. It removes the journal, and creates two empty files for the new run. A journal that could not be
+   restored in full is kept as `*.unrestored`, and a warning is logged.
+
+The journal is removed only after the segments are synced, and writing an entry twice does no harm.
+So a crash during the restore loses nothing.
+
+An entry is skipped in these cases:
+
+- No log directory has a partition with its name and topic id.
+- Its segment is not the partition's last. The writer completes a segment, and in synced mode syncs
+  it, before it creates the next. So the entry is not needed.
+- The segment ends before the entry's position, or has a different valid batch there. The journal is
+  then out of date for this segment, so its later entries are skipped too.
+
+The *guard* is an empty directory (`names.JOURNAL_GUARD`) that exists while the journal may hold
+batches. It keeps Apache Kafka and older releases from starting without them. It is created after
+both journal files and removed before them, so a missing file next to a guard means data loss.
+"""
 
 from __future__ import annotations
 
@@ -37,26 +64,40 @@ REFUSED: Final = (
     "supply the rest. Or put back whole copies of {files}."
 )
 AT_ONCE: Final = 16
-"""Files that are open at the same time."""
+"""The most segment files that a restore has open at the same time."""
 OFFSET_BYTES: Final = 8
 UNCHECKED_BYTES: Final = OVERHEAD + 4
-"""Of a batch, before what its CRC covers: where a write was torn just behind its offset, what is left
-looks whole."""
+"""The bytes of a batch's offset, length and leader epoch, which its CRC does not cover.
+
+A write that was torn within them can leave a batch that has the wrong offset but looks valid.
+"""
 
 
 def restore(
     disk: Disk, directory: str, neighbours: Sequence[str], *, clean: bool, copied: bool = False
 ) -> None:
-    """Write the journal into the segments, sync them, and empty the journal. One that cannot be restored
-    in full is kept under another name, and logged. If it has lost synced records, that takes the
-    operator's consent: without it `LogDamaged` is raised, and the journal stays. Files that were
-    `copied` need no consent: a journal that was copied while it was written is bound to look damaged.
-    `neighbours` are log directories to which a partition may have been moved by hand. `clean`: the
-    directory was stopped cleanly after the journal was written. Safe to repeat after an
-    interruption. Blocks. Raises `OSError`.
+    """Write the journal into the segments, sync them, and empty the journal. Blocks.
+
+    It is safe to repeat after an interruption.
+
+    Args:
+        disk: The file system.
+        directory: The log directory that holds the journal.
+        neighbours: Log directories to which a partition may have been moved by hand.
+        clean: True if the directory was stopped cleanly after the journal was written. The journal
+            is then out of date, and is not applied.
+        copied: True if the directory is a copy. A damaged journal then needs no consent, because a
+            journal that is copied while it is being written is bound to look damaged.
+
+    Raises:
+        LogDamaged: The journal has lost synced records, and the operator has not accepted the loss.
+            The journal is left in place.
+        OSError: The disk failed.
     """
     old = f"{directory}/{names.OLD_JOURNAL}"
-    if disk.exists(old) and not clean:  # it may name logs that were deleted or moved since
+    # The journal of releases 0.1 and 0.2 may name logs that were deleted or moved since, so a
+    # missing partition is not reported.
+    if disk.exists(old) and not clean:
         _restore_all(disk, [directory], read_frames(_content(disk, old)), by_name=False)
     paths = _paths(disk, directory)
     contents = sorted((_content(disk, path) for path in paths), key=generation_of)
@@ -84,12 +125,15 @@ def restore(
         disk.sync_dir(directory)
     remove_journal(disk, directory)
     disk.unlink(f"{directory}/{names.ACCEPT_LOSS}")
-    with suppress(OSError):  # on a full disk, the first write makes them
+    with suppress(OSError):  # if the disk is full, the journal's first write creates the files
         make_files(disk, directory)
 
 
 def refusal(disk: Disk, directory: str) -> str:
-    """Why `restore` would refuse the directory of a stopped node, or "". Blocks. Raises `OSError`."""
+    """The message with which `restore` would refuse a stopped node's directory, or "".
+
+    Blocks. Raises `OSError`.
+    """
     contents = [_content(disk, path) for path in _paths(disk, directory)]
     return _refusal(disk, directory, _fault(disk, directory, contents))
 
@@ -104,7 +148,9 @@ def _refusal(disk: Disk, directory: str, fault: str) -> str:
 
 
 def _fault(disk: Disk, directory: str, contents: list[bytes]) -> str:
-    if not disk.exists(f"{directory}/{names.JOURNAL_GUARD}"):  # the files may be half made
+    """What synced data the journal has lost, as a phrase for a message, or "" if none."""
+    # Without the guard, a crash may have interrupted the creation of the files.
+    if not disk.exists(f"{directory}/{names.JOURNAL_GUARD}"):
         contents = [each for each in contents if len(each) > EMPTY_FRAME_BYTES]
     elif len(contents) < len(names.JOURNALS):
         return "lacks a file"
@@ -116,7 +162,10 @@ def _paths(disk: Disk, directory: str) -> list[str]:
 
 
 def remove_journal(disk: Disk, directory: str) -> None:
-    """Call when the segments durably hold all that the journal does. Blocks. Raises `OSError`."""
+    """Delete the journal and its guard. Blocks. Raises `OSError`.
+
+    Call this only when every batch in the journal is durable in its segment.
+    """
     _remove_guard(disk, directory)
     paths = [f"{directory}/{name}" for name in (names.OLD_JOURNAL, *names.JOURNALS)]
     if any(map(disk.exists, paths)):
@@ -152,7 +201,11 @@ def _content(disk: Disk, path: str) -> bytes:
 def _restore_all(
     disk: Disk, directories: list[str], entries: Iterable[Entry], *, by_name: bool
 ) -> list[str]:
-    """Returns the partitions that were not found. With `by_name`, one that has lost its topic id counts."""
+    """Write entries to their segments and sync those. Returns the partitions that are missing.
+
+    An entry belongs to the partition directory with its name and topic id. With `by_name`, a
+    directory whose topic id is missing or unreadable matches too.
+    """
     segments: dict[tuple[str, int, bytes], list[Entry]] = {}
     for entry in entries:
         segments.setdefault((entry.name, entry.base_offset, entry.topic_id), []).append(entry)
@@ -164,7 +217,8 @@ def _restore_all(
         path = next((each for each in places if _topic_id(disk, each) in wanted), None)
         if path is None:
             missing.append(name)
-        elif _last_base(disk, path) == base:  # else it was closed, and perhaps compacted since
+        elif _last_base(disk, path) == base:
+            # An older segment was synced at its roll, and may have been compacted since.
             found.append((f"{path}/{names.offset_name(base)}{names.LOG}", some))
     for at in range(0, len(found), AT_ONCE):
         with ExitStack() as stack:
@@ -192,11 +246,13 @@ def _topic_id(disk: Disk, path: str) -> bytes | None:
 
 
 def _put_back(file: File, entry: Entry) -> bool:
-    """Write the entry. False if Kafka has since truncated the log or written other batches: from
-    there on the journal is out of date.
+    """Write an entry to its segment. Returns False if the journal is out of date from here on.
 
-    Bytes that are there already are written too. After a failed sync Linux keeps them in the page
-    cache as if they were on the device, and no sync writes them unless they are dirty again.
+    That happens if Apache Kafka has since truncated the log, or written other batches to it.
+
+    Bytes that the file already has are written again too. After a failed sync, Linux keeps them in
+    the page cache as if they were on the device, and no sync writes them until they are dirty
+    again.
     """
     size = file.size()
     if size < entry.position:
@@ -207,7 +263,11 @@ def _put_back(file: File, entry: Entry) -> bool:
 
 
 def _current_bytes(file: File, entry: Entry, size: int) -> int:
-    """The bytes of the entry before the first place at which the file has another valid batch."""
+    """How many bytes of the entry may be written: all, or up to a different valid batch.
+
+    A batch that differs only before its checksummed part, and has the wrong offset, is a torn copy
+    of the entry's batch. It may be overwritten.
+    """
     data = entry.data
     there = file.pread(len(data), entry.position)
     at = len(data) if there == data else 0

@@ -1,9 +1,11 @@
-"""`log-start-offset-checkpoint`, with a checksummed copy of each entry.
+"""The format of `log-start-offset-checkpoint`, with a checksummed copy of each entry.
 
-One wrong digit in this file would delete records on all replicas, or bring deleted ones back. So each
-entry has a second line, `#<topic>:<partition> <checksum> <offset>`, which wins if its checksum is right.
-Apache Kafka takes that line for a partition that it does not have, and drops it when it writes the file.
-So a copy never outlives changes that it does not know of.
+One wrong digit in this file would delete records on all replicas, or bring deleted records back. So
+each entry has a second line, `#<topic>:<partition> <checksum> <offset>`, which takes precedence if
+its checksum is right.
+
+Apache Kafka reads that line as a partition that it does not have, and drops it when it rewrites the
+file. So a stale copy cannot override a log start that Kafka has changed.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _COPY: Final = re.compile(r"#([\w.-]{1,249}):(\d{1,10}) (\d{1,10}) (\d{1,19})", 
 
 
 def encode_log_starts(starts: Mapping[TopicPartition, int]) -> bytes:
-    """The entries, and then their copies."""
+    """Encode the file: Kafka's entries first, and then their checksummed copies."""
     copies = {
         (f"#{topic}:{partition}", _checksum(topic, partition, offset)): offset
         for (topic, partition), offset in starts.items()
@@ -50,5 +52,5 @@ def decode_log_starts(data: bytes) -> tuple[dict[TopicPartition, int], bool]:
 
 
 def _checksum(topic: str, partition: int, offset: int) -> int:
-    """31 bits, because it stands in the place of a partition number."""
+    """The checksum of an entry. It has 31 bits, because Kafka parses it as a partition number."""
     return crc32(f"{topic} {partition} {offset}".encode()) >> 1

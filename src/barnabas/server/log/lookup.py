@@ -1,7 +1,8 @@
-"""Binary search in a file of sorted fixed-width entries, without holding it in memory.
+"""Binary search in a file of sorted fixed-width entries, without holding the file in memory.
 
-Lookups are rare (a reader that follows the log needs none, see `Log.marks`), so that hardly any index
-is kept in memory (`index_windows.py`): small files are read whole, of larger ones a dozen of blocks is probed.
+Lookups are rare, because a reader that follows the end of a log needs none (`Log.marks`). So
+indexes are searched on disk, apart from the small cache in `index_windows.py`. A small file is read
+whole, and a larger one is probed about a dozen times.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from barnabas.ports import File
 from barnabas.server.log.errors import WouldBlock
 
 Pread: TypeAlias = Callable[[File, int, int], bytes]
-"""(file, bytes, position) -> bytes; may raise `WouldBlock` or `OSError`."""
+"""A read function: (file, length, position) -> bytes. It may raise `WouldBlock` or `OSError`."""
 
 WHOLE: Final = 4096
-"""Bytes that are read at once rather than probed."""
+"""Once the search is narrowed to this many bytes, they are fetched in one read."""
 
 
 def pread_nowait(file: File, n: int, position: int) -> bytes:
-    """Read what is in memory. Raises `WouldBlock` when it is not."""
+    """Read from the page cache. Raises `WouldBlock` if the bytes are not cached."""
     data = file.pread_nowait(n, position)
     if data is None:
         raise WouldBlock
@@ -36,12 +37,14 @@ def pread_blocking(file: File, n: int, position: int) -> bytes:
 def search(
     file: File, nbytes: int, width: int, key: Struct, at: int, target: int, pread: Pread
 ) -> tuple[bytes | None, bytes | None]:
-    """(last entry whose key <= target, first entry whose key > target) of the first `nbytes`.
+    """Return the last entry with a key <= `target`, and the first entry with a larger key.
 
-    `key` at byte `at` of each entry of `width` bytes must not decrease.
+    Either is None if there is no such entry. The first `nbytes` of the file are searched. Each
+    entry has `width` bytes, with its key at byte `at` in the format `key`. The keys must not
+    decrease.
     """
     low, high = narrow(file, nbytes, width, key, at, target, pread)
-    # One entry more on each side: the neighbours of the boundary.
+    # Read one more entry on each side, since either may be part of the result.
     start, stop = max(0, low - 1), min(nbytes // width, high + 1)
     block = pread(file, (stop - start) * width, start * width)
     end = count(block, width, key, at, target) * width
@@ -53,7 +56,7 @@ def search(
 def narrow(
     file: File, nbytes: int, width: int, key: Struct, at: int, target: int, pread: Pread
 ) -> tuple[int, int]:
-    """Entries between which the boundary of `search` lies, close enough to read all of them."""
+    """Narrow a `search` to a range of at most `WHOLE` bytes. Returns its two entry numbers."""
     low, high = 0, nbytes // width
     step = WHOLE // width
     while high - low > step:

@@ -1,6 +1,15 @@
-"""Periodic work on the logs: recovery, retention, checkpoints, the clean stop.
+"""Background work on the logs: recovery, retention, checkpoints, and the clean stop.
 
-Work over many logs is cut into slices, so that ten thousand partitions delay no request.
+Work over many logs is done a few logs at a time, so that ten thousand partitions delay no request.
+
+A clean stop lets the next start skip recovery. It takes these steps:
+
+1. Recover the logs that are still unchecked since a crash, for up to `RECOVER_AT_STOP_MS`.
+2. Sync each open log's batches into its segments, then its indexes, producer snapshot and leader
+   epochs (`flush.py`).
+3. In each directory, write the manifests and the checkpoints, and remove the journal.
+4. Write the clean-shutdown marker. It comes last, so a stop that is interrupted looks like a crash.
+   A directory gets no marker if it has failed, or still has unchecked logs.
 """
 
 from __future__ import annotations
@@ -26,24 +35,29 @@ from barnabas.wire.partitions import TopicPartition
 logger = logging.getLogger("barnabas.server")
 
 SLICE: Final = 32
-"""Logs that are looked at in one go on the event loop."""
+"""How many logs are handled before the event loop gets control back."""
 
 ROLLED_BYTES: Final = 256 << 20
-"""With so much in segments that were closed since the last checkpoint there is another one, whatever
-the interval says: a start after a crash reads no more of them."""
+"""Recovery points are checkpointed early once this many bytes of segments have been closed.
+
+That limits how much a start after a crash has to read, whatever the configured interval is.
+"""
 
 FULL_RETENTION_MS: Final = 5_000
 """The interval of retention on a full volume."""
 
 SETTLED_AT_ONCE: Final = 16
-"""Logs whose files are made durable together; up to 80 are open then. Fewer with a low limit on files."""
+"""How many logs are flushed together, which opens up to 80 files.
+
+A low limit on open files reduces the number.
+"""
 
 RECOVER_AT_STOP_MS: Final = 10_000
-"""A stop soon after a crash goes on recovering logs for so long, so that it can be a clean one."""
+"""How long a stop keeps recovering logs from an earlier crash, so that it can be a clean stop."""
 
 
 class Intervals:
-    """Kafka's broker configs of the same meaning, in ms."""
+    """The intervals of the periodic work, in milliseconds. Each is one of Kafka's broker configs."""
 
     __slots__ = (
         "high_watermark_checkpoint",
@@ -73,7 +87,10 @@ class Intervals:
 
 
 class LogMaintenance:
-    """Timers over a `LogManager`. `start` after `LogManager.load`, `stop` for the clean stop."""
+    """Runs the periodic work of a `LogManager`, and its clean stop.
+
+    Call `start` after `LogManager.load`.
+    """
 
     def __init__(self, manager: LogManager, intervals: Intervals | None = None) -> None:
         self._manager = manager
@@ -82,18 +99,18 @@ class LogMaintenance:
         self._timers: dict[str, Timer] = {}
         self._stopping = False
         self.spoiled: dict[str, str] = {}
-        """Directories that must not get the mark of a clean stop, with the reason."""
+        """The directories that must not get a clean-shutdown marker: the reason, by path."""
         self.not_clean: list[str] = []
-        """After `stop`: why directories were left without the mark of a clean stop."""
+        """After `stop`: a message for each directory that got no clean-shutdown marker."""
         self._settling = False
         self._after_settling: Callable[[], None] | None = None
         self._retain_again: dict[Log, int] = {}
         self._warned_topics: set[str] = set()
         self._rolled: dict[Log, int] = {}
-        """Bytes of segments that were closed since the last checkpoint of recovery points."""
+        """For each log, the size of the segments closed since recovery points were checkpointed."""
 
     def start(self) -> None:
-        """Recover what was not stopped cleanly, remove `-delete` directories, start the timers."""
+        """Begin background recovery, remove leftover `-delete` directories, and start the timers."""
         manager, every = self._manager, self._intervals
         for home in manager.live:
             for path in home.doomed:
@@ -108,15 +125,16 @@ class LogMaintenance:
         self._again("producers", every.producer_expiration_check, self._expire_producers)
 
     def stop(self, broker_epoch: int, done: Callable[[], None]) -> None:
-        """The clean stop: flush, close and checkpoint every log, leave the clean marker in each
-        directory that is healthy, and release the locks. Appends must have stopped.
+        """Stop cleanly, as the module describes, then release the locks and call `done`.
+
+        Appends must have stopped. `broker_epoch` goes into the clean-shutdown markers.
         """
         self._stopping = True
         self._manifests.stop()
         until_ms = self._manager.clock.monotonic_ms() + RECOVER_AT_STOP_MS
         left = self._manager.unrecovered() if self._timers else []
         stop = partial(self._recover_rest, left, until_ms, partial(self._stop, broker_epoch, done))
-        if self._settling:  # one after the other: both write the same files
+        if self._settling:  # wait for the running checkpoint, which writes the same files
             self._after_settling = partial(self._manager.checkpoints.when_idle, stop)
         else:
             self._manager.checkpoints.when_idle(stop)
@@ -177,20 +195,20 @@ class LogMaintenance:
         self._settle(list(manager.logs.values()), closing=True, done=closed)
 
     def retain_all(self) -> None:
-        """One retention run over all partitions, open or not."""
+        """Start a retention run over all partitions, opening those that are not open."""
         self._retain(list(reversed(self._manager.homes)))
 
     def _retain_if_full(self) -> None:
-        """Run retention early on a full disk, so that shortening it frees space at once."""
+        """Run retention early on full volumes, so that a shorter retention frees space soon."""
         homes = self._manager.homes
         if any(home.volume.full for home in self._manager.live):
             self._retain([key for key in reversed(homes) if homes[key].volume.full])
 
     def checkpoint_all(self, done: Callable[[], None] | None = None) -> None:
-        """Move recovery points to what is durable, and checkpoint them.
+        """Advance the recovery points of all open logs, and checkpoint them.
 
-        In synced mode that is all that is appended by now; otherwise what a roll or `flush.*`
-        made durable.
+        In synced mode a recovery point moves to the log's current end. In page-cache mode it moves
+        only as far as a roll or a `flush.*` config has made the log durable.
         """
         self._checkpoint(self._manager.logs.values(), done)
 
@@ -224,14 +242,14 @@ class LogMaintenance:
         self._settle(logs, closing=False, done=settled)
 
     def retain(self, log: Log, high_watermark: int | None = None) -> None:
-        """Retention of one log, up to its high watermark."""
+        """Apply retention to one log. Nothing at or above the high watermark is deleted."""
         manager = self._manager
         if log.offline is not None or not log.access.allows(Work.RETAIN) or self._stopping:
             return
         mark = log.high_watermark if high_watermark is None else high_watermark
         if log.disk_base < log.bases[0]:
-            # Delete oldest first on disk too: wait until the previous deletion has renamed its
-            # files.
+            # Segments must disappear oldest first on disk too, so wait until the previous deletion
+            # has renamed its files.
             self._retain_again[log] = mark
             return
         try:
@@ -291,7 +309,7 @@ class LogMaintenance:
             )
 
     def _retain(self, left: list[TopicPartition]) -> None:
-        """A slice of a retention run, then the next."""
+        """Apply retention to up to `SLICE` of the partitions in `left`, and schedule the rest."""
         manager = self._manager
         for _ in range(SLICE):
             if not left or self._stopping:
@@ -305,8 +323,8 @@ class LogMaintenance:
             def opened(log: Log | None, _: Exception | None) -> None:
                 if log is not None:
                     self.retain(log)
-                # Schedule it: the callback may run at once, which would recurse thousands of frames
-                # deep.
+                # Continue from a timer. `open` may call back synchronously, and a direct call could
+                # then recurse thousands of frames deep.
                 manager.clock.call_later(0, lambda: self._retain(left))
 
             manager.open(topic, number, manager.config_for(topic), opened)
@@ -320,17 +338,21 @@ class LogMaintenance:
             config = self._manager.config_for(topic)
 
             def go_on(*_: object) -> None:
-                # Schedule it: `open` may fail at once for every remaining log, and recurse.
+                # Continue from a timer. `open` may fail synchronously for every remaining log, and
+                # a direct call would then recurse as many times.
                 self._manager.clock.call_later(0, lambda: self._recover_next(left))
 
             self._manager.open(topic, number, config, go_on)
 
     def _settle(self, logs: list[Log], *, closing: bool, done: Callable[[set[str]], None]) -> None:
-        """Flush `logs`, then run their `Flush`; call `done` with the failed paths."""
+        """Sync the batches of `logs`, and then carry out a `Flush` for each.
+
+        `done` receives the paths of the log directories that failed.
+        """
         manager = self._manager
         failed: set[str] = set()
         waiting = len(logs)
-        # What each has to do is fixed before its flush, so that the flush covers it.
+        # Create each `Flush` before the batches are synced, so that the sync covers its offset.
         work = [Flush(log, closing=closing) for log in logs]
         for log in logs:
             manager.writer.hold(log)
@@ -377,7 +399,7 @@ class LogMaintenance:
     def _expire_producers(self) -> None:
         now = self._manager.checked_clock.deletion_ms()
         for log in self._manager.logs.values():
-            if log.access.serves:  # a truncation works on them off the loop
+            if log.access.serves:  # a truncation changes the producer state on another thread
                 log.producers.expire(now, self._manager.producer_expiration_ms)
 
     def _again(self, name: str, interval: int, action: Callable[[], None]) -> None:
@@ -393,9 +415,10 @@ class LogMaintenance:
 
 
 def _finishes_roll(log: Log) -> bool:
-    """Whether a job works on a log that a flush would not wait for, since all its records are synced.
+    """Whether a job is still finishing a roll of a log whose records are all synced.
 
-    After a roll that job writes the very snapshot that a stop writes, under the same temporary name.
+    A flush would not wait for that job, but the stop must. Both write the same producer snapshot
+    under the same temporary name.
     """
     state = log.sync
     at_rest = log.offline is None and state.synced_offset >= log.end_offset and not log.has_pending
@@ -403,7 +426,7 @@ def _finishes_roll(log: Log) -> bool:
 
 
 def _settled(log: Log) -> int:
-    """The offset to which a log's recovery point can move without a flush."""
+    """The offset to which a periodic checkpoint can advance a log's recovery point."""
     return log.end_offset if log.config.ack_mode == "synced" else log.durable_offset
 
 

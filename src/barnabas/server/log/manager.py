@@ -1,7 +1,44 @@
-"""`LogManager`: all logs of a node over its log directories.
+"""`LogManager`: opens, creates, truncates and deletes all logs of a node.
 
-Logs are opened on first use. After an unclean stop all of them are recovered in the background; a
-requested log goes first. Used on the event loop; what blocks goes to the executor.
+It is used on the event loop, and sends blocking work to the executor.
+
+A node starts in these steps:
+
+1. `load` lists the partitions of each log directory and reads its checkpoints. The last stop was
+   clean if the directory has a clean-shutdown marker.
+2. After a crash or a power cut there is no marker. The directory's journal, which holds the most
+   recent small batches, is then copied into the segments and synced (`journal_restore.py`).
+3. If there is a marker, it is deleted durably before any log is written, so that the next crash
+   cannot look like a clean stop.
+4. Each log is opened at its first use (`recovery.py`). After a clean stop that reads only the end
+   of the log. After a crash it checks every batch above the log's recovery point.
+5. After a crash, `LogMaintenance` opens the remaining logs in the background, one at a time. A log
+   that a request needs does not wait for them.
+
+In synced mode, a record that was acknowledged with acks=all survives a power cut, because:
+
+- A replica counts towards the high watermark only what it has synced, in a segment or in the
+  journal, without a gap.
+- The journal is overwritten or removed only after its batches are synced in their segments.
+- Recovery truncates a log at its first invalid batch, and a power cut can tear only unsynced
+  batches. Those all come after the acknowledged ones.
+
+With acks=1, or in page-cache mode, an acknowledged record survives a crash of the process, but a
+power cut may take it from this replica. If a log turns out to end below records that must have been
+on disk, it is listed in `incomplete` until it is repaired.
+
+A partition on disk is in `homes`, and in one of these states:
+
+```
+state    recorded in        leaves the state when
+opening  _opening           the job that creates or opens it ends; callers queue until then
+fresh    _fresh             it is first opened, which needs no disk access
+closed   none of the three  it is opened
+open     logs               it is deleted, or a read error interrupts its truncation
+```
+
+A failed write or sync takes the whole log directory offline until the next start (`failed`). A
+failed read changes nothing on disk, so it affects only its partition.
 """
 
 from __future__ import annotations
@@ -40,11 +77,11 @@ Done = Callable[[Exception | None], None]
 
 
 class LogManager:
-    """Opens, creates and deletes logs; knows which directory holds which.
+    """Owns the node's logs, and knows which log directory holds each partition.
 
-    `schedule` is the loop's `call_soon`. `config_for(topic)` is called for logs that are opened for
-    recovery or retention. `on_offline(directory, error)` is called for a failed directory, after
-    all its logs are offline.
+    `schedule` runs a callback in the next iteration of the event loop, like `call_soon`.
+    `config_for(topic)` supplies the config of a log that is opened for recovery or retention.
+    `on_offline(directory, error)` is called for a failed directory, after all its logs are offline.
     """
 
     def __init__(
@@ -74,26 +111,28 @@ class LogManager:
         self.directories: list[LogDirectory] = []
         self.logs: dict[TopicPartition, Log] = {}
         self.homes: dict[TopicPartition, LogDirectory] = {}
-        """Directory of every partition that is on disk, open or not; offline ones included."""
+        """The log directory of each partition on disk, including closed and offline ones."""
         self.doubles: list[tuple[TopicPartition, LogDirectory]] = []
-        """Partitions that were found a second time, for `settle_double`."""
+        """Partitions found in a second directory. `DirectoryAssignments` decides which to keep."""
         self.incomplete: dict[TopicPartition, int] = {}
-        """Replicas that have lost committed records, with the high watermark they once had (0 if
-        unknown). The checkpoint keeps that offset until the repair removes them from here."""
+        """Replicas that lost committed records, each with its former high watermark (0 if unknown).
+
+        The high watermark checkpoint keeps that offset until a repair removes the entry.
+        """
         self.withdrawn: set[TopicPartition] = set()
-        """Replicas that must not be in the ISR for now. Like incomplete ones they are reported as lost."""
+        """Replicas that must stay out of the ISR for now, and so are reported as lost."""
         self.report_again: set[TopicPartition] = set()
-        """Replicas whose directory is to be reported although the metadata has it already."""
+        """Replicas whose directory must be reported to the controller even if it is unchanged."""
         self.cordoned: frozenset[str] = frozenset()
         """Paths of directories that get no new partitions (KIP-1066)."""
         self.on_made: Callable[[Sequence[TopicPartition]], None] = lambda _: None
         """Called with new partitions, once their directories survive a power cut."""
         self.on_not_created: Callable[[TopicPartition, bytes], None] = lambda *_: None
-        """Called with a new partition and its topic id, if a resource was missing to make it."""
+        """Called with a partition and its topic id if a missing resource prevented its creation."""
         self.on_damage: Callable[[Log], None] = lambda _: None
         """Called with a log that was opened with `damage`."""
         self.on_unreadable: Callable[[TopicPartition], None] = lambda _: None
-        """Called with a partition that is closed because a recovery or truncation could not read it."""
+        """Called with a partition whose recovery or truncation could not read its files."""
         self.writer = LogWriter(
             self.pool,
             executor,
@@ -107,18 +146,18 @@ class LogManager:
         self._renames = Renames(disk, executor)
         self._on_offline = on_offline
         self.producer_expiration_ms = producer_expiration_ms
-        """May change; the next check for idle producers uses it."""
+        """How long an idle producer is remembered. A change applies from the next check."""
         self._opening: dict[TopicPartition, list[Opened]] = {}
         self._fresh: dict[TopicPartition, bytes] = {}
-        """Made since the start and not used yet, with topic id: nothing to read or recover there."""
+        """The topic ids of partitions created in this run and not opened yet. They are empty."""
         self._interrupted: set[TopicPartition] = set()
-        """Closed in the middle of a recovery or truncation. They are opened as after a crash."""
+        """Partitions whose recovery or truncation failed halfway. They reopen as after a crash."""
 
     def load(self, directories: Sequence[LogDirectory]) -> None:
-        """Take over locked directories and scan them. Blocks; opens no log.
+        """Take over locked directories, list their partitions and restore their journals.
 
-        A directory that cannot be read goes offline, and offline ones are skipped. Raises
-        `BadDirectory` for foreign content.
+        Blocks, and opens no log. A directory that cannot be read goes offline, and offline ones are
+        skipped. Raises `BadDirectory` for foreign content or a damaged journal.
         """
         for directory in directories:
             self.directories.append(directory)
@@ -126,7 +165,7 @@ class LogManager:
                 self._scan(directory, [each.path for each in directories if each.offline is None])
 
     def take_in(self, directory: LogDirectory) -> None:
-        """Use a directory that was not formatted until now. Blocks. Raises as `load`."""
+        """Start using a directory that has just been formatted. Blocks, and raises like `load`."""
         directory.offline = None
         self._scan(directory)
 
@@ -138,7 +177,8 @@ class LogManager:
         except LogDamaged as error:
             directory.offline = OSError(errno.EIO, error.message)
         except BaseException as error:
-            # The stop that follows must not write to it: its journal and checkpoints are unread.
+            # Mark the directory offline, so that the stop that follows does not write to it. Its
+            # journal and checkpoints have not been read.
             directory.offline = OSError(errno.EIO, str(error))
             raise
         for partition in directory.partitions:
@@ -179,10 +219,12 @@ class LogManager:
         ]
 
     def open(self, topic: str, partition: int, config: LogConfig, done: Opened) -> None:
-        """`done(log, None)` with the log of a partition that is on disk, else `done(None, error)`:
-        UNKNOWN_TOPIC_OR_PARTITION when it is not, `StorageError`, `LogDamaged`.
+        """Open a partition that is on disk, recovering it if needed, and call `done(log, None)`.
 
-        May call back at once. Concurrent callers get the same log.
+        On failure it calls `done(None, error)`. The error is UNKNOWN_TOPIC_OR_PARTITION if the
+        partition is not on disk, a `StorageError`, or `LogDamaged`.
+
+        `done` may be called before this returns. Concurrent callers get the same log.
         """
         key = (topic, partition)
         log = self.logs.get(key)
@@ -211,10 +253,11 @@ class LogManager:
         *,
         directory: LogDirectory | None = None,
     ) -> None:
-        """Like `open`, but makes the partition when it is not on disk.
+        """Like `open`, but create the partition if it is not on disk.
 
-        Placed in `directory`, else where the fewest partitions are among live directories that
-        are not cordoned (all cordoned: the first live one; KIP-1066).
+        It goes into `directory` if that is given. Otherwise it goes into the live directory with
+        the fewest partitions, preferring those that are not full. Cordoned directories (KIP-1066)
+        are left out, but if all are cordoned, the first live one is used.
         """
         key = (topic, partition)
         if key in self.homes:
@@ -232,12 +275,13 @@ class LogManager:
         new: Sequence[tuple[TopicPartition, bytes, LogDirectory | None]],
         done: Callable[[], None] | None = None,
     ) -> None:
-        """Make new partitions (key, topic id, directory) in the background, in one go.
+        """Create partitions in one background job. `new` has (key, topic id, directory) for each.
 
-        Placed as `create` does. An `open` meanwhile waits; those that are on disk already are left
-        alone. `done` when they are made, refused for lack of a resource, or their directory failed.
+        Directories are chosen as in `create`. Partitions that are already on disk are skipped, and
+        an `open` waits until the job ends. `done` is called once each partition is created, is
+        refused for lack of a resource, or has lost its directory to a failure.
         """
-        # Place them one by one, each in the directory with the fewest partitions by then.
+        # This is a generator so that each choice of a directory counts the partitions before it.
         self._make(
             (
                 (key, home, topic_id)
@@ -319,14 +363,16 @@ class LogManager:
         return log
 
     def _place(self) -> LogDirectory | None:
-        """Where a new partition goes; `None` when every directory is offline."""
+        """Choose the directory for a new partition. None if every directory is offline."""
         live = self.live
         free = [home for home in live if home.path not in self.cordoned] or live[:1]
         return min(free, key=lambda home: (home.volume.full, len(home.partitions)), default=None)
 
     def delete(self, topic: str, partition: int, done: Done) -> None:
-        """Rename the partition's directory to `-delete` now and remove it after
-        `file.delete.delay.ms`. `done(None)` after the rename; harmless when it is not there."""
+        """Rename a partition's directory to `-delete`, and remove it after `file.delete.delay.ms`.
+
+        Calls `done(None)` after the rename, or immediately if the partition is not on disk.
+        """
         self._retire(topic, partition, names.DELETE_DIR, done)
 
     def pin(self, key: TopicPartition) -> None:
@@ -341,15 +387,15 @@ class LogManager:
     def keep_one(
         self, partition: TopicPartition, keep: LogDirectory, drop: LogDirectory, done: Done
     ) -> None:
-        """Keep a duplicated partition's copy in `keep`, and set the other aside.
+        """Keep the copy of a duplicated partition in `keep`, and rename that in `drop` to `-stray`.
 
-        Call this before either is opened.
+        Call this before either copy is opened.
         """
         self.homes[partition] = keep
         self._rename(drop, partition, names.STRAY_DIR, None, done)
 
     def stray(self, topic: str, partition: int, done: Done) -> None:
-        """Set a partition aside that the metadata does not know, under a `-stray` name."""
+        """Rename to `-stray` the directory of a partition that the metadata does not know."""
         self._retire(topic, partition, names.STRAY_DIR, done)
 
     def truncate(
@@ -361,8 +407,8 @@ class LogManager:
         full: bool = False,
         remote: RemotePart | None = None,
     ) -> None:
-        """Cut `log` off at `offset`, or with `full` restart it empty there. Until `done` it can
-        neither be read nor appended to. `remote` is what precedes a restarted log in the store."""
+        """Truncate `log` at `offset`, or with `full` restart it empty there (`restart_at` explains
+        `remote`). The log can be neither read nor appended to until `done` is called."""
         log.block()
         key = (log.topic, log.partition)
         home = self.homes[key]
@@ -381,7 +427,7 @@ class LogManager:
 
         def released() -> None:
             nonlocal home
-            home = self.homes.get(key, home)  # a move may have ended meanwhile
+            home = self.homes.get(key, home)  # the log may have moved to another directory
             if log.offline is not None:
                 done(StorageError(f"{home.path} is offline"))
             else:
@@ -390,7 +436,7 @@ class LogManager:
                 self.executor.submit(end, lower)
 
         def lower(end: int | None, error: BaseException | None) -> None:
-            # First on disk: after a crash nothing at or above the cut may be trusted unread.
+            # Lower the checkpoints first: recovery must not trust anything above the new end.
             if end is None:
                 ended(None, error)
                 return
@@ -424,7 +470,7 @@ class LogManager:
         self.writer.flush(log, flushed)
 
     def _close(self, log: Log, home: LogDirectory, error: BaseException | None) -> None:
-        """Drop a log whose truncation has stopped halfway. Its files are as a crash would leave them."""
+        """Close a log whose truncation failed halfway. Its files are as a crash would leave them."""
         key = (log.topic, log.partition)
         self.checkpoints.remember(log, home)
         del self.logs[key]
@@ -447,7 +493,8 @@ class LogManager:
         path: str,
         config: LogConfig,
     ) -> None:
-        # In page-cache mode a power cut may take committed records, and the controller knows.
+        # In page-cache mode a power cut may lose committed records, so the log need not reach its
+        # checkpointed high watermark. The controller knows that the stop was unclean.
         on_disk = home.clean or config.ack_mode == "synced"
         compacted = "compact" in config.cleanup_policy
         expected = Expected(
@@ -497,7 +544,7 @@ class LogManager:
         if log is not None and error is None:
             log.mark_dirty = self.writer.dirty
             log.volume = home.volume
-            log.update_config(self.config_for(key[0]))  # it may have changed during a recovery
+            log.update_config(self.config_for(key[0]))  # recovery takes time, so read it again
             self.logs[key] = log
             self._interrupted.discard(key)
             committed = log.expected_end
@@ -509,6 +556,7 @@ class LogManager:
             done(None if error is not None else log, error)
 
     def _retire(self, topic: str, partition: int, kind: str, done: Done) -> None:
+        """Forget a partition, and rename its directory with the suffix `kind`."""
         key = (topic, partition)
         if key in self._opening:  # wait for the job that uses its files
             self._opening[key].append(lambda *_: self._retire(topic, partition, kind, done))
@@ -520,7 +568,7 @@ class LogManager:
         self._interrupted.discard(key)
         if home is None:
             done(None)
-        elif home.offline is not None:  # its files stay as they are; the name is free
+        elif home.offline is not None:  # only forget the partition, and leave its files alone
             del home.partitions[key]
             done(None)
         else:
@@ -529,7 +577,7 @@ class LogManager:
     def _rename(
         self, home: LogDirectory, key: TopicPartition, kind: str, log: Log | None, done: Done
     ) -> None:
-        """Give the partition directory of `key` in `home` a marked name."""
+        """Close a partition in `home`, and rename its directory with the suffix `kind`."""
         topic, partition = key
         path = home.partitions.pop(key)
         unique = self.random.bytes(16)
@@ -568,10 +616,11 @@ class LogManager:
 
         def close(_: OSError | None = None) -> None:
             log.fail(OSError(f"{topic}-{partition} was deleted"))
-            # A later replica of this partition must not get this one's entries after a crash.
+            # Empty the journal first. Otherwise a restore after a crash could write this log's
+            # entries into a later replica of the same partition.
             self.writer.clear_journal(home.path, lambda _: self.writer.release(log, forget))
 
-        if kind == names.STRAY_DIR:  # it is kept, so its segments must be whole
+        if kind == names.STRAY_DIR:  # a stray is kept, so write out its journaled batches first
             self.writer.clear_journal(home.path, close)
         else:
             close()
@@ -587,7 +636,11 @@ class LogManager:
         )
 
     def after_removal(self, home: LogDirectory) -> Callable[[None, BaseException | None], None]:
-        """The end of a job that removes marked files. What a stop has cut short, a start removes."""
+        """The completion callback for a job that removes `.deleted` files or a `-delete` directory.
+
+        A disk error takes `home` offline, but a missing resource does not. The next start removes
+        any files that are left.
+        """
 
         def removed(_: None, error: BaseException | None) -> None:
             if isinstance(error, OSError) and not isinstance(error, Exhausted):
@@ -596,7 +649,7 @@ class LogManager:
         return removed
 
     def read_failed(self, log: Log, error: Exception) -> None:
-        """Log a failed read. It has changed nothing, so the directory stays online."""
+        """Log an error for a failed read. A read changes nothing, so the directory stays online."""
         quiet_ms = READ_ERROR_LOG_MS * isinstance(error, OSError)
         if not isinstance(error, Exhausted) and self._may_log_read_error(quiet_ms):
             logger.error("can't read %s-%d: %s", log.topic, log.partition, error)
@@ -609,7 +662,7 @@ class LogManager:
         return True
 
     def failed(self, home: LogDirectory, error: OSError) -> None:
-        """A change of its files has failed: take a directory and all its logs offline, permanently."""
+        """Take a directory and all its logs offline until the next start, after a failed write."""
         if home.offline is not None:
             return
         home.offline = error

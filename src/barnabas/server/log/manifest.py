@@ -1,11 +1,14 @@
-"""The manifest of a partition directory: its segments, minimum sizes, fingerprints and log start.
+"""The manifest: a file in a partition's directory that lists the segments it must have.
 
-Offsets alone cannot tell a lost segment from retention or compaction. The manifest can, because it is
-removed durably before either takes anything away. It is only ever a lower bound, so an older one is
-still true. A damaged one fails its checksum and counts as absent.
+It gives each segment's minimum size and fingerprint, and the log start. Offsets alone cannot show
+whether a missing segment was lost, or was removed by retention or compaction. The manifest can,
+because it is deleted durably before either of those removes anything.
 
-Its name ends in `.deleted`. Apache Kafka removes such files when it loads a log, and so a manifest
-never outlives changes that it does not know of.
+A manifest is only a lower bound, so an outdated one is still true. A damaged one fails its checksum
+and counts as absent.
+
+Its name ends in `.deleted`, because Apache Kafka removes such files when it loads a log. So a
+manifest cannot survive changes that Kafka makes to the partition.
 """
 
 from __future__ import annotations
@@ -20,8 +23,12 @@ from barnabas.server.log.errors import LogDamaged
 
 
 class Listed(NamedTuple):
-    """A segment's minimum size, and its `Segment.fingerprint`. The first one has the log start, if that
-    is above its base. The first `txn_bytes` of its transaction index have the checksum `txn_crc`."""
+    """The manifest's entry for one segment.
+
+    `size` is the segment's minimum size, and `fingerprint` the checksum of its first batch.
+    `log_start` is set only in the first entry, and only if the log starts above that segment's
+    base. `txn_crc` is the checksum of the first `txn_bytes` bytes of its transaction index.
+    """
 
     size: int = 0
     fingerprint: int = 0
@@ -44,13 +51,16 @@ def read_manifest(disk: Disk, directory: str) -> dict[int, Listed]:
 
 
 def encode_manifest(segments: dict[int, Listed]) -> bytes:
-    """The content of the file. What `segments` says must be durable already."""
+    """Encode a manifest. The segments must already be durable at the listed sizes."""
     body = b"".join(b"%d %d %d %d %d %d\n" % (base, *listed) for base, listed in segments.items())
     return b"%08x\n" % crc32(body) + body
 
 
 def discard_manifest(disk: Disk, directory: str) -> None:
-    """Call before a segment is removed or made shorter. Blocks. Raises `OSError`."""
+    """Delete the manifest durably. Call it before a segment is removed or shortened.
+
+    Blocks. Raises `OSError`.
+    """
     if disk.exists(path := f"{directory}/{names.MANIFEST}"):
         disk.unlink(path)
         disk.sync_dir(directory)

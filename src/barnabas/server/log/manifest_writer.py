@@ -1,8 +1,9 @@
-"""`ManifestWriter`: keeps the manifests of open logs up to date and durable.
+"""`ManifestWriter`: keeps the manifests (`manifest.py`) of open logs up to date and durable.
 
-A manifest is written under a temporary name and synced on the executor. It gets its name on the event
-loop, and only if the log has lost no segment meanwhile. So it never undoes a `discard_manifest`, and no
-append waits for it.
+A new manifest is first *staged*: it is written under a temporary name, and synced on the executor.
+Then it is *published*: it is renamed on the event loop, but only if no segment of the log was
+removed or replaced meanwhile. So a late rename never undoes a `discard_manifest`, and no append has
+to wait for a manifest.
 """
 
 from __future__ import annotations
@@ -26,12 +27,16 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
     from barnabas.server.log.manager import LogManager
 
-#: Manifests that are synced together.
+#: How many manifests are synced together.
 BATCH: Final = 16
 
 
 class _State(NamedTuple):
-    """What a manifest depends on. It stays true for as long as `layout` is the same."""
+    """The state of a log that its manifest was written from.
+
+    If any field changes, the manifest is stale. It becomes wrong only if `layout` changes, which is
+    the log's path, its `replaced` count and its first base offset.
+    """
 
     layout: tuple[str, int, int]
     settled_base: int
@@ -40,7 +45,7 @@ class _State(NamedTuple):
 
 
 class ManifestWriter:
-    """One batch is under way at a time, so a hung disk costs one thread."""
+    """Writes manifests in the background, one batch at a time, so a hung disk blocks one thread."""
 
     def __init__(self, manager: LogManager) -> None:
         self._manager = manager
@@ -59,7 +64,10 @@ class ManifestWriter:
         self._stopped = True
 
     def write_all(self, logs: Iterable[Log]) -> None:
-        """For the clean stop, after `stop`. Blocks. Raises `OSError`."""
+        """Write the stale manifests of `logs` for the clean stop. Call it after `stop`.
+
+        Blocks. Raises `OSError`.
+        """
         staged = [log for log in logs if (_is_stale(log) or _has_aborts(log)) and _stage(log)]
         for at in range(0, len(staged), BATCH):
             self._sync_staged([log.path for log in staged[at : at + BATCH]])
@@ -68,7 +76,7 @@ class ManifestWriter:
         self._sync_names([log.path for log in staged])
 
     def _is_free(self, log: Log) -> bool:
-        """Whether no job that discards the manifest or renames the directory can be under way."""
+        """Whether it is certain that no job is discarding the manifest or renaming the directory."""
         busy = log.sync.held or not log.access.allows(Work.CHECKPOINT) or log.offline is not None
         return not (busy or self._stopped)
 
@@ -126,7 +134,7 @@ class ManifestWriter:
                 self._manager.disk.sync_dir(directory)
 
     def _failed(self, logs: Iterable[Log], error: BaseException | None) -> None:
-        if error is None or isinstance(error, Exhausted):  # a stale manifest is written later
+        if error is None or isinstance(error, Exhausted):  # the manifest is written later instead
             return
         if not isinstance(error, OSError):
             raise error
@@ -142,12 +150,12 @@ def _state(log: Log) -> _State:
 
 
 def _is_stale(log: Log) -> bool:
-    """A log that has never had a durable record needs no manifest."""
+    """Whether the manifest needs rewriting. A log that never had a durable record needs none."""
     return log.durable_offset > 0 and log.offline is None and log.manifest_of != _state(log)
 
 
 def _stage(log: Log) -> bool:
-    """Write the next manifest under its temporary name; false if the present one is the same."""
+    """Write the new manifest under its temporary name. Returns False if nothing has changed."""
     listed = _listing(log)
     if listed == read_manifest(log.disk, log.path):
         log.manifest_of = _state(log)
@@ -162,7 +170,7 @@ def _publish(log: Log) -> None:
 
 
 def _listing(log: Log) -> dict[int, Listed]:
-    """The segments that are durable, and the one that is being written."""
+    """The manifest entries of the durable closed segments, and of the one being written."""
     damaged = {each.base for each in log.damage if each.start < each.end}
     listed: dict[int, Listed] = {}
     for segment in log.segments:
@@ -170,9 +178,10 @@ def _listing(log: Log) -> dict[int, Listed]:
         if base > log.settled_base:
             break
         if base in damaged:
-            size += 1  # the next start has to look at it again
+            size += 1  # list more than the file has, so that the next start checks it again
         elif not segment.fingerprint and not segment.listed_size and log.durable_offset > base:
-            segment.fingerprint = read_fingerprint(log.disk, segment)  # old ones would cost a seek
+            # Only for segments written in this run. Reading each older one would cost a seek.
+            segment.fingerprint = read_fingerprint(log.disk, segment)
         start = log.log_start_offset if not listed and log.log_start_offset > base else 0
         listed[base] = Listed(
             size if base < log.settled_base else 0,
@@ -188,7 +197,10 @@ def _has_aborts(log: Log) -> bool:
 
 
 def _txn_checksum(log: Log, segment: Segment) -> tuple[int, int]:
-    """It need not be durable: an index that differs at the next start is rebuilt."""
+    """The size and CRC of a segment's transaction index.
+
+    The index need not be durable yet, because the next start rebuilds an index that differs.
+    """
     if not segment.has_txns or segment.txn_checksum is not None:
         return segment.txn_checksum or (0, 0)
     data = read_file(log.disk, segment.file(names.TXN_INDEX), MAX_INDEX_BYTES) or b""

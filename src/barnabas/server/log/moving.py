@@ -1,9 +1,16 @@
-"""`LogMove`: takes an open log to another log directory of the same node, while it is in use.
+"""Moves a log to another log directory of the same node, while the log is in use.
 
-Segment files only grow, so they are copied in passes into a `-future` directory until little is
-left. Then the writer pauses, appends wait in memory, and in this order: the rest is copied and
-synced, the target's checkpoints are written, the copy gets the partition's name, the `Log` switches
-to it, and the original is renamed to `-delete`. While both have the name they are identical, so a
+Segment files only grow, so `FileCopy` copies them into a `-future` directory in repeated passes,
+until little is left. Then `LogMove` pauses the writer, so that appends wait in memory, and takes
+these steps:
+
+1. Copy the rest, and sync it.
+2. Write the checkpoints of the target directory.
+3. Rename the copy to the partition's name.
+4. Switch the `Log` over to the copy.
+5. Rename the original to `-delete`.
+
+Between steps 3 and 5 both directories have the partition's name. They are identical then, so a
 start after a crash may keep either.
 """
 
@@ -29,18 +36,18 @@ _CHECKPOINTS: Final = [names.LOG_STARTS, names.HIGH_WATERMARKS, names.RECOVERY_P
 
 
 class SourceFailed(Exception):
-    """The original could not be read. Every `OSError` of a copy is the target's."""
+    """The original could not be read, or has changed. An `OSError` means that the target failed."""
 
 
 class FileCopy:
-    """The files of one partition directory, copied to another. Every method blocks."""
+    """Copies the files of one partition directory to another, in passes. Every method blocks."""
 
     def __init__(self, disk: Disk, source: str, target: str) -> None:
         self._disk = disk
         self._source = source
         self.target = target
         self._copied: dict[str, int] = {}
-        #: Files that the current pass has yet to finish, the next one last, with their sizes.
+        #: The (name, size) of the files that this pass has yet to finish, in reverse order.
         self._left: list[tuple[str, int]] = []
         #: The base offset of the segment that is being copied.
         self.offset = 0
@@ -55,7 +62,11 @@ class FileCopy:
         self._left = []
 
     def plan(self, *, final: bool = False) -> int:
-        """Begin a pass; returns its bytes. Only the `final` one has the files that get replaced."""
+        """Begin a pass, and return how many bytes it will copy.
+
+        Only the `final` pass includes the small files that are replaced instead of appended to,
+        such as snapshots.
+        """
         sizes = self._sizes(final)
         for name in [name for name in self._copied if sizes.get(name, -1) < self._copied[name]]:
             self._disk.unlink(f"{self.target}/{name}")  # deleted by retention
@@ -70,7 +81,7 @@ class FileCopy:
         return not self._left
 
     def step(self) -> int:
-        """Copy one chunk; returns its bytes."""
+        """Copy one chunk, and return its size."""
         name, size = self._left[-1]
         position = self._copied.get(name, 0)
         data = self._read(name, min(CHUNK_BYTES, size - position), position)
@@ -123,14 +134,16 @@ class FileCopy:
             finally:
                 file.close()
         except FileNotFoundError:
-            return b""  # the next pass drops it
+            return b""  # the file was deleted, and the next pass removes its copy
         except OSError as error:
             raise SourceFailed(str(error)) from error
 
 
 class LogMove:
-    """The last step of a move. `done(None)` when the log is in `target`; with an error it is still
-    where it was, or a directory is offline.
+    """The last stage of a move, which switches the log over to its copy.
+
+    Calls `done(None)` when the log is in `target`. After an error, either the log is still in its
+    old directory, or one of the directories is offline.
     """
 
     def __init__(
@@ -153,7 +166,7 @@ class LogMove:
         self._path = f"{target.path}/{log.topic}-{log.partition}"
 
     def start(self) -> None:
-        """Get its batches out of the journal, let maintenance finish, then pause the writer."""
+        """Empty the source's journal, wait for other jobs on the log, and then pause the writer."""
         self._log.access.begin(Work.SWITCH)
         self._manager.pin(self._key)
         self._manager.writer.clear_journal(
@@ -225,8 +238,11 @@ class LogMove:
     def _run(
         self, job: Callable[[], None], home: LogDirectory | None, then: Callable[[], None]
     ) -> None:
-        """`home` goes offline if the job fails. None: the copy may have the partition's name by
-        then, so the original must not change any more either."""
+        """Run `job` on the executor, and then `then`. If the job fails, `home` goes offline.
+
+        With a `home` of None, both directories go offline. The copy may already have the
+        partition's name then, so the original must not change any more either.
+        """
 
         def ended(_: None, error: BaseException | None) -> None:
             if error is None:

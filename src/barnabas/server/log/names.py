@@ -12,7 +12,7 @@ TXN_INDEX: Final = ".txnindex"
 SNAPSHOT: Final = ".snapshot"
 DELETED: Final = ".deleted"
 TEMPORARY: Final = ".tmp"
-"""Of contents that are not complete or not durable yet."""
+"""The suffix of a file whose contents are not complete, or not durable, yet."""
 CLEANED: Final = ".cleaned"
 SWAP: Final = ".swap"
 FOREIGN: Final = ".foreign"
@@ -36,15 +36,16 @@ CLEANER_POINTS: Final = "cleaner-offset-checkpoint"
 METADATA_TOPIC: Final = "__cluster_metadata"
 METADATA_DIR: Final = "__cluster_metadata-0"
 REMOTE_CACHE: Final = "remote-log-index-cache"
-#: The only file of 0.1 and 0.2, which delete it even when they refuse to start.
+#: The single journal file of releases 0.1 and 0.2. They delete it even when they refuse to start.
 OLD_JOURNAL: Final = "barnabas.journal"
 JOURNALS: Final = ("barnabas.1.journal", "barnabas.2.journal")
 #: Appended to the name of a journal that could not be restored in full.
 UNRESTORED: Final = ".unrestored"
-#: An operator makes this file to let one start go on without what a journal has lost.
+#: An operator creates this file to let the next start proceed although the journal has lost data.
 ACCEPT_LOSS: Final = "accept-journal-loss"
-#: An empty folder beside a journal. Apache Kafka and Barnabas 0.2 would miss acknowledged records
-#: there. Both refuse a folder that is no partition, and print its name.
+#: An empty directory that exists while the journal is in use. Apache Kafka and Barnabas 0.2 do not
+#: read this journal, and would miss acknowledged records. Both refuse to start if they find a
+#: directory that is not a partition, and print its name, which tells the operator what to do.
 JOURNAL_GUARD: Final = "start-and-stop-the-latest-barnabas-here-first"
 TIER_STATE: Final = "barnabas.tier"
 MANIFEST: Final = "barnabas-segments" + DELETED
@@ -57,7 +58,8 @@ MAX_LONG: Final = 2**63 - 1
 
 _SEGMENT_FILE: Final = re.compile(r"^(\d{20})(\.log|\.index|\.timeindex|\.txnindex|\.snapshot)$")
 _MARKED_DIR: Final = re.compile(r"^(\S+)-(\d+)\.([0-9a-f]{32})(-delete|-future|-stray)$")
-# A long topic name is cut in a marked name, with it the partition number may be gone.
+# A long topic name is shortened in a `-delete` or `-stray` name, and the partition number may be
+# cut off with it.
 _CUT_DIR: Final = re.compile(r"^\S+\.([0-9a-f]{32})(-delete|-stray)$")
 _PARTITION_DIR: Final = re.compile(r"^([a-zA-Z0-9._-]+)-(\d{1,10})$")
 
@@ -98,6 +100,6 @@ def marked_kind(name: str) -> str | None:
 
 
 def marked_name(topic: str, partition: int, unique: bytes, kind: str) -> str:
-    """`<topic>-<partition>.<32 hex><kind>`, the topic cut so that the name fits a file system."""
+    """The name `<topic>-<partition>.<32 hex><kind>`, with the topic shortened to fit `MAX_NAME`."""
     tail = f"-{partition}.{unique.hex()}{kind}"
     return topic[: MAX_NAME - len(tail)] + tail

@@ -1,8 +1,8 @@
-"""`.index`: sparse map from offset to file position.
+"""The `.index` file: a sparse map from offset to position in the segment.
 
-An entry is (i32 last offset of a batch relative to the segment's base, i32 position of that
-batch), strictly increasing. One is due before a batch when more than `index.interval.bytes` were
-written since the batch of the entry before.
+An entry has two 32-bit numbers: a batch's last offset relative to the segment's base, and the
+batch's position. Both are strictly increasing. A batch gets an entry if more than
+`index.interval.bytes` were written since the last batch that got one.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MAX_RELATIVE: Final = 2**31 - 1
 
 
 def max_entries(segment_index_bytes: int) -> int:
-    """How many entries fit into `segment.index.bytes`; Kafka rolls when that many are there."""
+    """How many entries fit into `segment.index.bytes`. A full index makes the segment roll."""
     return segment_index_bytes // WIDTH
 
 
@@ -37,20 +37,22 @@ def lookup(file: File, nbytes: int, base: int, offset: int, pread: Pread) -> tup
 
 
 def entry_before(file: File, nbytes: int, position: int, pread: Pread) -> int:
-    """Where to begin to read for the last entry at or below file position `position`: a byte of the
-    index, not many entries before it."""
+    """A byte position in the index, shortly before the last entry at or below `position`.
+
+    `position` is a position in the segment's `.log` file.
+    """
     low, _ = narrow(file, nbytes, WIDTH, _KEY, 4, position, pread)
     return low * WIDTH
 
 
 def position_in(entries: bytes, position: int) -> int:
-    """The position of the last of these entries at or below file position `position`, else 0."""
+    """The highest log position in `entries` that is at or below `position`, or 0."""
     found = count(entries, WIDTH, _KEY, 4, position)
     return position_at(entries, (found - 1) * WIDTH) if found else 0
 
 
 def position_at(entries: bytes, start: int) -> int:
-    """The file position that the entry at byte `start` names."""
+    """The log position in the entry that begins at byte `start` of `entries`."""
     return int(_KEY.unpack_from(entries, start + 4)[0])
 
 
@@ -72,9 +74,12 @@ def last(file: File, nbytes: int, base: int, pread: Pread) -> tuple[int, int]:
 
 
 def valid_prefix(data: bytes, limit: int, log_size: int) -> int:
-    """Bytes of `data` that can be an index: both columns grow, relative offsets <= `limit`,
-    positions inside the log and never 0. So the zeros that a crash leaves at the end (Kafka's
-    files are pre-sized, too) are no part of it."""
+    """How many leading bytes of `data` are plausible index entries.
+
+    Offsets and positions must both increase. Relative offsets must be at most `limit`, and
+    positions must be above 0 and inside the log. That excludes trailing zeros, which come from a
+    crash or from Kafka's preallocation.
+    """
     end, offset, position = 0, -1, 0
     for relative, place in ENTRY.iter_unpack(data[: len(data) // WIDTH * WIDTH]):
         if relative <= offset or place <= position or relative > limit or place >= log_size:

@@ -1,4 +1,4 @@
-"""Producer state from the log: batches and markers into `ProducerStates`, and `.snapshot` files."""
+"""Applies a log's batches and markers to `ProducerStates`, and handles `.snapshot` files."""
 
 from __future__ import annotations
 
@@ -29,15 +29,16 @@ from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.txn_index import AbortedTxn
 
 MAX_CONTROL_BYTES: Final = 1 << 20
-"""Control batches are never compressed; this only bounds a broken one."""
+"""A limit on decompressing a control batch. Only a broken one is compressed at all."""
 
 
 def track_batch(
     producers: ProducerStates, header: BatchHeader, batch: Buffer, base: int
 ) -> AbortedTxn | None:
-    """Track a batch with a producer id at `base`; the transaction that it aborts, if any.
+    """Apply a batch that has a producer id, at the offset `base`, to `producers`.
 
-    A control batch emptied by compaction, or of another kind than a marker, changes nothing.
+    Returns the transaction that the batch aborts, if any. A control batch changes nothing if
+    compaction has emptied it, or if it is not a transaction marker.
     """
     if not header.attributes & CONTROL_BIT:
         producers.append(header, base, header.max_timestamp)
@@ -62,7 +63,10 @@ def track_batch(
 
 
 def end_marker(header: BatchHeader, batch: Buffer) -> tuple[EndMarker, int] | None:
-    """The marker and its timestamp. Raises `LogDamaged`."""
+    """The transaction marker in a control batch and its timestamp, or None if it holds none.
+
+    Raises `LogDamaged`.
+    """
     if header.records_count == 0:
         return None
     try:
@@ -73,8 +77,11 @@ def end_marker(header: BatchHeader, batch: Buffer) -> tuple[EndMarker, int] | No
 
 @lru_cache(maxsize=8)
 def _read_marker(length: bytes, rest: bytes) -> tuple[EndMarker, int] | None:
-    """Of a batch without its offset and leader epoch. The rest is the same in all partitions of a
-    transaction, and so it is read once."""
+    """Parse a control batch from its length field and its bytes from the magic on.
+
+    The offset and leader epoch are left out, because the rest is the same in all partitions of a
+    transaction. With the cache, each marker is parsed only once.
+    """
     batch = bytes(LENGTH_OFFSET) + length + bytes(MAGIC_OFFSET - LOG_OVERHEAD) + rest
     record = read_records(batch, limit=MAX_CONTROL_BYTES)[0]
     if parse_control_key(record.key) not in (ControlType.ABORT, ControlType.COMMIT):
@@ -83,7 +90,7 @@ def _read_marker(length: bytes, rest: bytes) -> tuple[EndMarker, int] | None:
 
 
 def snapshot_path(directory: str, offset: int) -> str:
-    """Where the producer snapshot that covers everything below `offset` lives."""
+    """The path of the producer snapshot that covers everything below `offset`."""
     return f"{directory}/{names.offset_name(offset)}{names.SNAPSHOT}"
 
 
@@ -93,7 +100,7 @@ def write_snapshot(disk: Disk, directory: str, offset: int, data: bytes) -> None
 
 
 def read_snapshot(disk: Disk, directory: str, offset: int) -> list[ProducerEntry] | None:
-    """A snapshot's entries; `None` when it cannot be used: then it is deleted, as Kafka does."""
+    """Read a snapshot's entries. An unusable one is deleted, as in Kafka, and None is returned."""
     path = snapshot_path(directory, offset)
     try:
         return decode_snapshot(read_file(disk, path, MAX_CHECKPOINT_BYTES) or b"")
@@ -105,9 +112,9 @@ def read_snapshot(disk: Disk, directory: str, offset: int) -> list[ProducerEntry
 def newest_snapshot(
     disk: Disk, directory: str, offsets: list[int], end: int
 ) -> tuple[int, list[ProducerEntry]] | None:
-    """(offset, entries) of the newest usable snapshot at or below `end`.
+    """The (offset, entries) of the newest usable snapshot at or below `end`, or None.
 
-    Those that cannot be used are taken out of `offsets`.
+    Unusable snapshots that it comes across are deleted, and removed from `offsets`.
     """
     for offset in sorted(offsets, reverse=True):
         if offset <= end:
@@ -119,9 +126,11 @@ def newest_snapshot(
 
 
 def stray_snapshots(offsets: Iterable[int], bases: Iterable[int]) -> list[int]:
-    """Snapshots that no segment starts at, but the newest when it lies beyond the last base.
+    """The offsets of the snapshots that can be deleted.
 
-    Kafka deletes them at load; so do we, and after each snapshot taken between two rolls.
+    A snapshot is kept if a segment starts at its offset, or if it is the newest and lies in the
+    last segment. Kafka deletes the others when it loads a log. Barnabas does too, and also after
+    each snapshot that it takes between two rolls.
     """
     known = set(bases)
     strays = sorted(offset for offset in offsets if offset not in known)

@@ -36,10 +36,14 @@ def recover_producers(
     trusted: int,
     expiration_ms: int,
 ) -> None:
-    """Fill `log.producers` up to `log.end_offset`, and repair the transaction indexes.
+    """Rebuild `log.producers` up to `log.end_offset`, and repair the transaction indexes.
 
-    After a clean stop without any snapshot there are no producers (Kafka's rule, too: it always
-    leaves one otherwise). Aborted transactions that end below `trusted` are on disk.
+    `snapshots` are the offsets of the snapshot files, and `recovered` the segments that recovery
+    has checked. Index entries are known to be on disk for the aborted transactions that end below
+    the offset `trusted`.
+
+    After a clean stop, a log without snapshots has no producers, because the stop would have
+    written one. Kafka follows the same rule.
     """
     disk, end = log.disk, log.end_offset
     for offset in [offset for offset in snapshots if offset > end]:
@@ -77,8 +81,8 @@ def recover_producers(
         one = _Replay(log, segment, start, kept, rewrite=segment.base_offset in rewritten)
         one.run(snapshot=segment.base_offset > start and segment.base_offset not in snapshots)
     log.producers.end_offset = end
-    # Compaction drops the last batch of an expired producer. Replay could then find an older
-    # sequence, and refuse the producer when it returns.
+    # Drop expired producers. Compaction may have removed the last batch of one, so the replay could
+    # have found an older sequence, and the producer would be refused when it returns.
     log.producers.expire(log.now_ms(), expiration_ms)
     if log.producers.producers or snapshots:
         _take_snapshot(log, end)
@@ -103,7 +107,7 @@ def _take_snapshot(log: Log, offset: int) -> None:
 
 
 def _sane(disk: Disk, segment: Segment, listed: Listed) -> bool:
-    """Whether the transaction index is well-formed, and still has what the manifest saw in it."""
+    """Whether the transaction index is well-formed, and matches the checksum in the manifest."""
     if not segment.has_txns:
         return not listed.txn_bytes
     data = read_file(disk, segment.path + names.TXN_INDEX, MAX_INDEX_BYTES) or b""
@@ -135,7 +139,7 @@ class _Replay:
         self._aborted: list[txn_index.AbortedTxn] = []
 
     def run(self, *, snapshot: bool) -> None:
-        """Replay; with `snapshot` take one at the segment's base first, as its roll did."""
+        """Replay the segment. With `snapshot`, first write the snapshot that belongs at its base."""
         log, segment = self._log, self._segment
         if snapshot:
             _take_snapshot(log, segment.base_offset)
@@ -152,8 +156,9 @@ class _Replay:
                 if txn is not None:
                     self._aborted.append(txn)
         except LogDamaged:
-            # This is bit rot below the recovery point, where only headers are checked. Readers
-            # report it. Producer state ends here; the log does not, and its index entries stay.
+            # This is bit rot below the recovery point, where batches are not verified. Reads will
+            # report it. The replay of this segment stops here, but the log is not truncated, and
+            # the existing entries of the transaction index are kept.
             self._trusted = self._trusted or log.end_offset
         finally:
             file.close()
@@ -171,7 +176,7 @@ class _Replay:
         return size if place is None else place[0]
 
     def finish(self) -> None:
-        """The index: entries that end below the recovery point, and those found by the replay."""
+        """With `rewrite`, write the transaction index: trusted old entries, then replayed ones."""
         if not self._rewrite:
             return
         segment, disk = self._segment, self._log.disk
@@ -189,4 +194,5 @@ class _Replay:
         if not data:
             disk.unlink(path)
             return
-        replace_file(disk, path, data)  # the entries below the recovery point must not get lost
+        # Replace it atomically, so that a crash cannot lose the entries below the recovery point.
+        replace_file(disk, path, data)

@@ -1,9 +1,15 @@
-"""Reading batches back: one slice of one segment per call.
+"""Reads batches from a log by offset. Each call returns one byte range of one segment.
 
-The newest batches come from the log's tail, in memory.
-Any other read first tries the page cache, on the event loop. When a page is cold it turns into a
-`ColdRead`, which the caller runs on the executor, so that a reader of old gigabytes delays no other
-request. The order of the offsets is checked before they are served (`offset_order.py`).
+A read is served from the first of these that has the data:
+
+1. The log's *tail*, which keeps its newest batches in memory (`server/datapath/log/tail.py`).
+2. The page cache, on the event loop. A large result can be a *span*, a range of the file that is
+   sent to the socket without being copied.
+3. The disk. `read` then returns a `ColdRead`, which the caller runs on the executor, so that a
+   consumer of old data delays no other request.
+
+Batches from a file are served only after the order of their offsets is checked
+(`server/datapath/log/offset_order.py`).
 """
 
 from __future__ import annotations
@@ -27,26 +33,36 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 _LENGTH: Final = Struct(">8xi")
 UNBOUNDED: Final = 2**31 - 1
 SPAN_BYTES: Final = 64 * 1024
-"""Fewer bytes are cheaper to read than to send from the file."""
+"""The smallest span. Fewer bytes are cheaper to read than to send straight from the file."""
 COLD_BYTES: Final = 1024 * 1024
-"""The most that is read from the disk at once: what is read has to be written to the socket, too, and
-eight megabytes hold the loop for fifteen milliseconds. Clients ask for one by default."""
+"""The most that one cold read returns, which is also what clients request by default.
+
+The bytes have to be written to the socket too, and eight megabytes would block the event loop for
+fifteen milliseconds.
+"""
 FRESH_MS: Final = 60_000
-"""A span that was written within this time is sent unchecked: the check costs a read for each batch,
-and these bytes have not been at rest."""
+"""A span that was written within this time is sent without checking its offsets.
+
+The check costs one read for each batch, and such recent bytes have had little time to be corrupted.
+"""
 T = TypeVar("T")
 
 
 class ReadResult:
-    """Batches from one segment.
+    """The batches that one read returns, all from one segment.
 
-    `data` begins with the batch that holds the offset asked for; its last batch may be cut. If a
-    `span` was requested, the bytes may be there instead, with `data` empty. A span ends with a
-    whole batch where the index knows one: `withheld` bytes more were asked for, and are there.
-    `following` is then the offset to continue at, else -1. `segment_base` and `position` say where
-    it begins. `first_incomplete`: there is data, but the first batch did not fit into `max_bytes`
-    and was not asked for whole, so `data` is empty. `aborted` are the aborted transactions that
-    overlap it, `None` when not asked for.
+    Attributes:
+        data: The bytes, beginning with the batch that holds the requested offset. The last batch
+            may be incomplete.
+        segment_base: The base offset of the segment.
+        position: The position in the segment at which the bytes begin.
+        span: If a span was requested, it may hold the bytes instead, and `data` is then empty. It
+            ends at a batch boundary if the index has a suitable one.
+        withheld: How many more bytes were requested and are available, but are not in the span.
+        following: The offset of the batch after a span that was ended at a boundary, or -1.
+        first_incomplete: True if `data` is empty only because the first batch is larger than
+            `max_bytes`, and `at_least_one` was not set.
+        aborted: The aborted transactions that overlap the result, or None if not requested.
     """
 
     __slots__ = (
@@ -72,7 +88,7 @@ class ReadResult:
 
 
 class ColdRead:
-    """A read that needs an uncached page. `await run(executor)` finishes it off the loop."""
+    """A read that needs a page that is not cached. `await run(executor)` completes it."""
 
     __slots__ = ("_at_least_one", "_log", "_offset", "_upper", "_want_aborted", "max_bytes")
 
@@ -103,9 +119,9 @@ class ColdRead:
             replaced, stored = self._log.replaced, self._log.stored_offset
             result = await self._run(executor)
             if not result.data and self._log.stored_offset != stored:
-                continue  # what follows a gap may have left the tail meanwhile
-            # Records of an old segment with the transaction index of a new one would not match:
-            # compaction takes aborted records, and then their entries, away.
+                continue  # batches after a gap may have moved from the tail to the file meanwhile
+            # Retry if the segments were replaced. Compaction removes aborted records and then their
+            # index entries, so old records would not match a new transaction index.
             if self._log.replaced == replaced:
                 return result
 
@@ -113,20 +129,21 @@ class ColdRead:
         log = self._log
         _check(log, self._offset)
         at = log.segment_index(self._offset)
-        if self._offset >= log.written_offset:  # cut off since
+        if self._offset >= log.written_offset:  # the log was truncated meanwhile
             return _empty(log.bases[at], self._want_aborted)
         while True:
             view = _view(log, at, self._offset, self._upper)
             paths = [view.segment.file(suffix) for suffix in (names.LOG, names.OFFSET_INDEX)]
             result = await _pinned(log, paths, executor, partial(self._job, view))
-            # The batch that held the offset may be in a later segment; the list may have changed.
+            # The next batch may be in a later segment. Look this segment up again, because the list
+            # of segments may have changed during the job.
             at = log.segment_index(view.segment.base_offset) + 1
             if result is not None or view.is_last or at >= len(log.segments):
                 break
         result = result or _behind_gap(log, view, self.max_bytes, self._at_least_one)
         if self._want_aborted:
-            # The segment of `result`, and its transaction index, may have been deleted meanwhile.
-            # Then the log start has passed the offset, too.
+            # Retention may have deleted the segment of `result` and its transaction index
+            # meanwhile. The log start has then passed the offset, and this check raises.
             _check(log, self._offset)
             search = _AbortedSearch(log, self._offset, result)
             job = partial(search.run, pread_blocking)
@@ -159,14 +176,15 @@ def read(
     aborted: bool = False,
     span: bool = False,
 ) -> ReadResult | ColdRead:
-    """Batches from the one that holds `offset` on, all of whose offsets are below `upper_offset`.
+    """Read batches, from the one that holds `offset` up to but excluding `upper_offset`.
 
-    At most `max_bytes`, of one segment; the last batch may be cut. With `at_least_one` the first
-    batch comes whole however large it is. `aborted` asks for the aborted transactions in it, `span`
-    for a place in the file instead of much data.
+    Returns at most `max_bytes` from one segment, so the last batch may be incomplete. With
+    `at_least_one`, the first batch is returned whole however large it is. With `aborted`, the
+    result lists the aborted transactions in it. With `span`, a large result may be a range of the
+    file instead of bytes. If the data is not cached, a `ColdRead` is returned.
 
-    Raises `OffsetOutOfRange` below the log start or above the log end, `StorageError` when the
-    directory failed, `LogDamaged`, `OSError`.
+    Raises `OffsetOutOfRange` below the log start or above the log end, `StorageError` if the
+    directory has failed, `LogDamaged` and `OSError`.
     """
     _check(log, offset)
     at = log.segment_index(offset)
@@ -183,7 +201,7 @@ def read(
             if result is not None and result.span is not None:
                 _check_span(log, view, result.position, len(result.span))
             if result is None and not view.is_last:
-                at += 1  # the end of this segment was compacted away, or the offset never was
+                at += 1  # the end of this segment was compacted away, or the offsets have a gap
                 continue
             if result is None:
                 result = _behind_gap(log, view, max_bytes, at_least_one)
@@ -219,7 +237,7 @@ def _behind_gap(log: Log, view: _View, max_bytes: int, at_least_one: bool) -> Re
 
 
 def _add_unstored(log: Log, view: _View, result: ReadResult, max_bytes: int) -> None:
-    """Go on in the tail with a read that has reached the end of the last file."""
+    """Extend a read that has reached the end of the last file with batches from the tail."""
     end = result.position + len(result.span or result.data)
     wanted = min(result.position + max_bytes, log.tail.position(view.upper))
     if result.position < end == view.segment.size < wanted:
@@ -230,9 +248,10 @@ def _add_unstored(log: Log, view: _View, result: ReadResult, max_bytes: int) -> 
 
 
 def bytes_between(log: Log, offset: int, upper_offset: int) -> int | None:
-    """Bytes of batches in [offset, upper_offset), `None` when the end lies in a later segment.
+    """The size of the batches in [offset, upper_offset), or None if they span segments.
 
-    For deciding whether a waiting fetch has enough; so a cold page counts as "enough".
+    A waiting fetch uses this to decide whether enough data has arrived. If the answer needs an
+    uncached page, it returns `UNBOUNDED`, which counts as enough.
     """
     _check(log, offset)
     upper_offset = min(upper_offset, log.written_offset)
@@ -255,9 +274,10 @@ def bytes_between(log: Log, offset: int, upper_offset: int) -> int | None:
 
 
 class _AbortedSearch:
-    """Looks for the aborted transactions that a reader of `result` has to filter, by Kafka's rule.
+    """Finds the aborted transactions that a reader of `result` has to filter, by Kafka's rule.
 
-    The files are opened on the event loop; `run` may be called anywhere.
+    Create it on the event loop, because it takes files from the pool. `run` may be called on any
+    thread.
     """
 
     def __init__(self, log: Log, offset: int, result: ReadResult) -> None:
@@ -274,7 +294,7 @@ class _AbortedSearch:
         self._files = [log.pool.get(path) for path in self.paths]
 
     def run(self, pread: Pread) -> list[AbortedTxn]:
-        """The list; may raise `WouldBlock` when `pread` does."""
+        """Return the aborted transactions. Raises `WouldBlock` if `pread` does."""
         if not self._files:
             return []
         index, *files = self._files
@@ -293,7 +313,11 @@ class _AbortedSearch:
 
 
 class _View:
-    """What a read needs of a log, fixed when it starts: safe to use on the executor."""
+    """A snapshot of what a read needs from a log, which is safe to use on the executor.
+
+    `start` and `end` are the file positions of the offsets `offset` and `upper`, or -1 until they
+    are looked up. `stored` is the log's `stored_offset`.
+    """
 
     __slots__ = (
         "end",
@@ -318,15 +342,15 @@ class _View:
     start: int
     end: int
     floor: int
-    """A position after damage: no walk may begin before it."""
+    """The position at which known damage before `offset` ends. No search may start earlier."""
     offset: int
     upper: int
     stored: int
     limit: int
-    """The offsets of the segment are below it."""
+    """All offsets in the segment's file are below this."""
     is_last: bool
     windows: IndexWindows
-    """For a span: on the event loop."""
+    """The index cache that finds the end of a span. Use it on the event loop only."""
 
 
 def _check(log: Log, offset: int) -> None:
@@ -339,10 +363,10 @@ def _check(log: Log, offset: int) -> None:
 
 
 def _view(log: Log, at: int, offset: int, upper: int, most: int = UNBOUNDED) -> _View:
-    """A view of the segment at `at`, with the read's start and end positions (-1 if not cached).
+    """Make a view for reading the segment `log.segments[at]` from `offset` up to `upper`.
 
-    The index is opened if a position is unknown, or to find a batch that ends within `most` bytes of
-    the start.
+    The offset index is opened only if the start or end position is unknown, or if the range exceeds
+    `most` bytes, so that a span needs a batch boundary.
     """
     view = _View()
     segment = log.segments[at]
@@ -379,14 +403,17 @@ def _view(log: Log, at: int, offset: int, upper: int, most: int = UNBOUNDED) -> 
     # Inlines `segment.file`: this is on the path of every fetch.
     view.log = log.pool.get(segment.path + names.LOG + segment.mark)
     if view.start >= 0 and 0 <= view.end <= view.start + most:
-        view.index = view.log  # not looked at
+        view.index = view.log  # a placeholder that is never read
     else:
         view.index = log.pool.get(segment.path + names.OFFSET_INDEX + segment.mark)
     return view
 
 
 def _good_bytes(log: Log, base: int, offset: int) -> tuple[int, int]:
-    """The positions around `offset` in the segment at `base` between which no damage is known."""
+    """The range of file positions around `offset` that has no known damage.
+
+    `base` identifies the segment. Raises `LogDamaged` if `offset` itself is in a damaged range.
+    """
     floor = 0
     for each in log.damage:
         if each.base != base or each.start == each.end:
@@ -400,10 +427,12 @@ def _good_bytes(log: Log, base: int, offset: int) -> tuple[int, int]:
 
 
 def _position(view: _View, offset: int, pread: Pread) -> int:
+    """The file position of the first batch that reaches `offset`, found through the index."""
     segment, base = view.segment, view.segment.base_offset
     place = locate(segment, view.log, view.index, offset, view.size, pread, view.floor)
     position = view.size if place is None else place[0]
-    # A wrong offset misleads the search. From one entry earlier, each batch on its way has a predecessor.
+    # A corrupt base offset could have misled the search. Check the order of the batches from one
+    # index entry earlier, so that each batch that the search read is compared with its predecessor.
     entry, _ = offset_index.lookup(view.index, segment.offset_bytes, base, offset, pread)
     _, earlier = offset_index.lookup(view.index, segment.offset_bytes, base, entry - 1, pread)
     passed = range(max(earlier, view.floor), min(position + 1, view.size))
@@ -412,13 +441,14 @@ def _position(view: _View, offset: int, pread: Pread) -> int:
 
 
 def _check_served(view: _View, start: int, n: int, pread: Pread, data: bytes = b"") -> None:
-    """Check the offsets of the batches that begin in `n` bytes from `start`."""
+    """Check the offset order of the batches that begin within `n` bytes from `start`."""
     base = view.segment.base_offset
     first = view.offset if view.start > 0 else base
     check_order(view.log, view.size, range(start, start + n), range(first, view.limit), pread, data)
 
 
 def _check_span(log: Log, view: _View, start: int, n: int) -> None:
+    """Check the offset order of a span, unless all of it was written within `FRESH_MS`."""
     segment, now_ms = view.segment, log.now_ms()
     if not 0 <= now_ms - segment.fresh_ms < FRESH_MS:
         segment.fresh_position, segment.fresh_ms = segment.size, now_ms
@@ -435,7 +465,7 @@ def _end(view: _View, pread: Pread) -> int:
 def _read_segment(
     view: _View, max_bytes: int, at_least_one: bool, pread: Pread, *, span: bool = False
 ) -> ReadResult | None:
-    """`None` when the segment holds nothing at or above the offset."""
+    """Read from the view's segment. Returns None if it has nothing at or above the offset."""
     start = view.start if view.start >= 0 else _position(view, view.offset, pread)
     if start >= view.size:
         return None
@@ -464,9 +494,9 @@ def _read_segment(
 
 
 def _span(view: _View, n: int, most: int, start: int, pread: Pread) -> ReadResult | None:
-    """The file span of `n` bytes, or of a larger first batch, up to `most`.
+    """Return up to `n` bytes from `start` as a span. A larger first batch may take `most` bytes.
 
-    None if the bytes must be read, or are cheaper to read.
+    Returns None if no span is available, or if the bytes are cheaper to read.
     """
     whole, following = n, -1
     if start + n < view.end:
@@ -485,10 +515,11 @@ def _span(view: _View, n: int, most: int, start: int, pread: Pread) -> ReadResul
 
 
 def _whole_batches(view: _View, n: int, start: int, pread: Pread) -> tuple[int, int]:
-    """How many of `n` bytes are whole batches according to the index, and the next base offset.
+    """How many of the `n` bytes end at an indexed batch boundary, and the offset that follows.
 
-    Returns 0 if that is little. A reader discards a partial batch and fetches it again, and a fetch
-    of the next batch needs no lookup (`Log.marks`).
+    Returns (0, -1) if that would be less than `SPAN_BYTES`. Ending at a boundary saves work: a
+    consumer would discard a partial batch and fetch it again, and its next fetch needs no index
+    lookup (`Log.marks`).
     """
     if n < SPAN_BYTES:
         return 0, -1
@@ -501,7 +532,7 @@ def _whole_batches(view: _View, n: int, start: int, pread: Pread) -> tuple[int, 
                 if magic == 2 and MIN_LENGTH_V2 <= length <= view.size - end:
                     return end - start, base
     except (WouldBlock, OSError):
-        pass  # not cached: leave it to the read that needs it
+        pass  # not cached, so do without a boundary
     return 0, -1
 
 

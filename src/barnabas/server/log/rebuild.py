@@ -1,4 +1,4 @@
-"""Recovery of one segment: check its batches, repair its indexes."""
+"""Recovers one segment: checks its batches, and repairs its indexes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,12 @@ MAX_INDEX_BYTES: Final = 1 << 30
 
 
 class Recovered:
-    """What the check of a segment found, and what of the old indexes is kept."""
+    """The result of checking a segment. `write` applies it to the segment's files.
+
+    `end` is the position after the last valid batch. `offset_entries` and `time_bytes` are the
+    parts of the old indexes that are kept. `mends` is true if index entries that the next start
+    would trust have to be rewritten.
+    """
 
     def __init__(
         self,
@@ -43,11 +48,12 @@ class Recovered:
         self._mends = mends
 
     def write(self, disk: Disk) -> None:
-        """Cut the log behind its last valid batch, and rewrite the untrusted part of the indexes.
-        Not synced yet; safe to repeat after a crash.
+        """Truncate the segment after its last valid batch, and rewrite the untrusted index entries.
+
+        The caller syncs the files. It is safe to repeat after a crash.
         """
         segment, scan = self.segment, self._scan
-        scan.add_time_entry()  # as at a roll or close
+        scan.add_time_entry()  # the final entry, which a roll or a clean stop would have written
         if self.end < self.file_size:
             _replace_tail(disk, segment.path + names.LOG, self.end, b"")
         segment.size = self.end
@@ -57,9 +63,9 @@ class Recovered:
         segment.max_timestamp_offset = scan.max_timestamp_offset
         offsets, times = segment.path + names.OFFSET_INDEX, segment.path + names.TIME_INDEX
         if self._mends:
-            # At the next start, a valid offset index implies a valid time index. So leave the
-            # offset index empty until the time index is durable; a crash then rechecks the whole
-            # segment.
+            # The next start assumes that a valid offset index implies a valid time index. So remove
+            # the offset index until the time index is durable. After a crash in between, the whole
+            # segment is checked again.
             folder = segment.path.rpartition("/")[0]
             disk.unlink(offsets)
             disk.sync_dir(folder)
@@ -72,7 +78,7 @@ class Recovered:
             _replace_tail(disk, times, self._time_bytes, scan.time_entries)
 
     def start_arguments(self) -> tuple[int, int, int, int]:
-        """For `Log.start`, when this is the last segment."""
+        """The arguments for `Log.start`, if this is the log's last segment."""
         first = self.first_timestamp
         return (
             self.end,
@@ -98,9 +104,14 @@ def recover_segment(
     dense: bool = False,
     known_epochs: LeaderEpochs | None = None,
 ) -> Recovered:
-    """Check the batches of `segment`; index entries for offsets below `trusted` are kept when they
-    are sound and the last of them points to a valid batch that ends where it says. None: none is
-    kept, though the next start may trust them. For the other options see `Scan`.
+    """Check the batches of `segment`, without changing any file.
+
+    Index entries below the offset `trusted` are kept if they are plausible, and if the last of them
+    points to a valid batch with the right offset. The check then begins at that batch, and
+    otherwise at the start of the file.
+
+    With `trusted=None` no entry is kept. `Recovered.write` then replaces the indexes crash-safely,
+    because the next start may trust them. `Scan` describes the other options.
     """
     base = segment.base_offset
     file = disk.open(segment.path + names.LOG)
@@ -163,15 +174,15 @@ def _sound_entries(disk: Disk, segment: Segment, trusted: int, log: File, size: 
 
 
 def first_timestamp(file: File, size: int) -> int:
-    """Largest timestamp of a segment's first batch, -1 for none."""
-    with suppress(LogDamaged):  # for the scrub and readers to report
+    """The max timestamp of a segment's first batch, or -1 if there is none."""
+    with suppress(LogDamaged):  # the scrubber or a read will report the damage
         for place in walk(file, 0, size, pread_blocking):
             return place[4]
     return -1
 
 
 def _replace_tail(disk: Disk, path: str, keep: int, data: bytes | bytearray) -> None:
-    """Leave `keep` bytes of a file, then `data`. Writes nothing when that is what is there."""
+    """Keep the first `keep` bytes of a file, and replace the rest by `data` if it differs."""
     file = disk.open(path, create=True)
     try:
         if file.size() == keep + len(data) and file.pread(len(data), keep) == data:

@@ -1,16 +1,43 @@
-"""Opening a partition directory, after a clean stop or a crash.
+"""Opens a partition's directory as a `Log`, after a clean stop or after a crash.
 
-After a clean stop only the end of the active segment is read, from its last index entry on. After a
-crash every batch above the recovery point is checked; the first invalid one ends the log. Below the
-recovery point data, index entries, epochs and aborted transactions are durable (see `LogManager`
-and `LogWriter`), so that even in the segment that contains it nothing before the last index entry
-below it is read.
+By this time the journal has been copied into the segments (`journal_restore.py`), so they hold
+everything that survived. Two offsets decide how they are treated:
 
-Bad bytes among committed records are not a torn write. A log that is opened with `Expected` keeps
-what follows them, and its segments must join up; what is wrong is listed in `Log.damage`.
+- Below the *recovery point*, batches, index entries, leader epochs and aborted transactions were
+  all synced before the point was checkpointed (`flush.py`). They are trusted without being read.
+- Below `keep_below`, records are known to have been on disk. It is the highest of the recovery
+  point, the checkpointed high watermark, and the last base offset in the manifest (`manifest.py`).
+  The high watermark does not count after a crash in page-cache mode.
 
-Everything here blocks and runs on the executor; it makes a `Log` and touches no other. It is safe
-to repeat after an interruption.
+`open_log` takes these steps:
+
+1. It reads the topic id, the leader epochs and the manifest.
+2. It finishes or undoes interrupted deletions and compactions (`startup_cleanup.py`).
+3. It finds the end of the log. After a clean stop it reads only the batch headers after the last
+   index entry, and checks the whole last segment if they look wrong. After a crash it verifies the
+   CRC and offsets of every batch from the last index entry below the recovery point on, and
+   rebuilds their index entries (`rebuild.py`). A segment without an index is always checked in
+   full.
+4. It checks that no segment is missing or cut short (`joining.py`).
+5. It drops leader epochs beyond the end, and adds those that it found in the batches.
+6. It rebuilds the producer state and the transaction indexes (`producer_recovery.py`).
+7. It syncs what it has checked, because after a crash of the process those bytes may be only in the
+   page cache. The recovery point then moves to the end of the log.
+
+What an invalid batch in step 3 means depends on its offset:
+
+- At or above `keep_below` it is taken for a torn write. The later segments are deleted, and the log
+  is truncated there. In synced mode that loses no committed record, because a synced batch cannot
+  be torn and nothing after an unsynced batch counts as durable.
+- Below `keep_below` it is corruption, and the records after it may be the only copy. So the valid
+  batches and segments that follow are kept, and the lost range is listed in `Log.damage` for repair
+  from other replicas. If nothing valid follows, the log is truncated there, and `Log.expected_end`
+  shows whether committed records are missing.
+
+`keep_below`, the manifest and step 4 apply only if the caller passes `Expected`.
+
+Everything here blocks and runs on the executor. It builds a new `Log` and shares no state with open
+ones. It is safe to repeat after an interruption.
 """
 
 from __future__ import annotations
@@ -45,17 +72,18 @@ from barnabas.server.log.tier_state import TierState, attach_remote_part, read_t
 
 DAY_MS: Final = 86400000
 REWRITTEN_BYTES: Final = 1 << 20
-"""At a time."""
+"""The size of each write with which recovery rewrites bytes that may not be synced."""
 
 
 class Expected(NamedTuple):
-    """The checkpointed facts about a partition's log."""
+    """What the checkpoints say a partition's log must contain."""
 
-    #: Records below this offset were committed, and on disk.
+    #: Records below this offset were committed, and must be on disk.
     committed: int
     #: Compaction may have left gaps below this offset.
     compacted_below: int
-    #: A power cut may have taken the end of one segment and spared the next (page-cache mode).
+    #: True after a crash in page-cache mode. A power cut may then have lost the end of one segment
+    #: but kept the next.
     unsynced: bool
 
 
@@ -76,14 +104,14 @@ def open_log(
     expected: Expected | None = None,
     start_is_listed: bool = False,
 ) -> Log:
-    """The log in directory `path`, which must exist.
+    """Open the log in the directory `path`, which must exist.
 
-    `clean`: the log directory was stopped cleanly. `recovery_point`, `log_start` and
-    `high_watermark` come from the checkpoint files, 0 if absent; `start_is_listed` says that
-    `log_start` is not. `pool` is where the log will open its files; it is not used here, so that this
-    may run on any thread.
+    `clean` is true if the log directory was stopped cleanly. `recovery_point`, `log_start` and
+    `high_watermark` come from the checkpoint files, and are 0 without an entry. `start_is_listed`
+    is true if `log_start` has an entry. `pool` is handed to the log but not used here, so this may
+    run on any thread.
 
-    Raises `LogDamaged` for broken checkpoint files, `OSError`.
+    Raises `LogDamaged` for broken checkpoint files, and `OSError`.
     """
     opening = _Opening(pool.disk, path, config, clean, recovery_point, log_start)
     log = Log(topic, partition, path, config, pool=pool, now_ms=now_ms, pick_jitter=pick_jitter)
@@ -152,12 +180,12 @@ class _Opening:
         self.compacted_below = names.MAX_LONG
         self.unsynced = False
         self.keep_below = 0
-        """Bad bytes below this offset do not end the log."""
+        """Bad bytes below this offset are corruption, not a torn write at the end of the log."""
         self.active = (0, 0, -1, -1)
-        """Arguments of `Log.start`."""
+        """The arguments for `Log.start`."""
 
     def load_small_files(self, log: Log) -> None:
-        """`partition.metadata` and `leader-epoch-checkpoint`."""
+        """Read `partition.metadata` and `leader-epoch-checkpoint`."""
         data = read_file(self.disk, f"{self.path}/{names.PARTITION_METADATA}")
         if data is not None:
             log.topic_id = decode_partition_metadata(data)
@@ -170,7 +198,7 @@ class _Opening:
             log.epochs_written = self.epochs.encode()
 
     def expect(self, expected: Expected) -> None:
-        """Work out which offsets must be on disk."""
+        """Read the manifest, and work out which offsets must be on disk."""
         self.manifest = read_manifest(self.disk, self.path)
         self.compacted_below, self.unsynced = expected.compacted_below, expected.unsynced
         self.keep_below = max(expected.committed, self.recovery_point, *self.manifest)
@@ -178,13 +206,14 @@ class _Opening:
         set_aside_foreign(self.disk, self.path, self.manifest)
 
     def find_damage(self, expected: Expected, end: int) -> list[Damage]:
-        """Gaps between the segments, and the holes that recovery passed over."""
+        """List the gaps between segments, and the bad bytes that recovery skipped within them."""
         disk, segments = self.disk, self.segments
         last = segments[-1]
         known = self.manifest.get(last.base_offset, Listed()).fingerprint
         lost_head = known and read_fingerprint(disk, last) != known
         if lost_head or max(self.manifest, default=0) > last.base_offset:
-            discard_manifest(disk, self.path)  # the lost end may be refilled in another way
+            # The lost end may be refilled with different segments.
+            discard_manifest(disk, self.path)
         else:
             last.fingerprint = known
         found = find_gaps(disk, segments, self.manifest, expected.compacted_below)
@@ -199,16 +228,17 @@ class _Opening:
         return sorted(each for each in found if each.end > self.log_start)
 
     def load_segments(self) -> None:
-        """List segments, recover what has to be; afterwards there is at least one."""
+        """List the segments, and check those that need it. An empty log gets an empty segment."""
         present = remove_leftovers(self.disk, self.path)
         self.tiered = names.TIER_STATE in present
         self.segments, self.snapshots, files = list_segments(self.path, present)
         for at, segment in enumerate(self.segments):
             behind = self.segments[at + 1].base_offset if at + 1 < len(self.segments) else None
-            # A segment that ends at the recovery point may have been active when that was noted,
-            # and have got its last time index entry later: so >=.
+            # The comparison is >= because a segment that ends at the recovery point may still have
+            # been active at that checkpoint. Its last time index entry was then written later.
             unsafe = not self.clean and (behind is None or behind >= self.recovery_point)
-            # A crash in the middle of deleting it may have left the log and one index.
+            # A segment that lacks an index is checked in full. A crash during its deletion may have
+            # left only the `.log` file and one index.
             there = files[segment.base_offset]
             whole = not {names.OFFSET_INDEX, names.TIME_INDEX} <= there
             spares = not unsafe and names.OFFSET_INDEX in there
@@ -242,7 +272,11 @@ class _Opening:
             return self.recovered[-1].next_offset
 
     def tier_state(self, start_is_listed: bool) -> TierState | None:
-        """`barnabas.tier`. If it is lost, the checkpoints stand in: they have the same facts."""
+        """Read `barnabas.tier`, or return None for a log without records in the object store.
+
+        If the file is lost or damaged, the log start and leader epoch checkpoints replace it,
+        because they hold the same facts.
+        """
         fallback = None
         if start_is_listed and (self.tiered or self.config.remote_storage):
             fallback = TierState(self.log_start, self.epochs.entries())
@@ -251,25 +285,29 @@ class _Opening:
         return fallback if self.log_start < self.segments[0].base_offset else None
 
     def settle_epochs(self, log: Log, end: int) -> None:
-        """Add the epochs that recovery found in batches; none may begin beyond the end of the log."""
+        """Add the leader epochs found in the checked batches, and drop those outside the log."""
         if not self.clean and self.epochs.latest_start >= self.recovery_point:
-            # It may have been empty and dropped since (`Log.drop_empty_epoch`): the batches decide.
+            # The newest epoch may have had no records, and have been dropped since it was
+            # checkpointed (`Log.drop_empty_epoch`). Remove it. The loop below restores it if a
+            # batch has it.
             self.epochs.truncate_from_end(self.epochs.latest_start)
         for done in self.recovered:
             for epoch, start in done.epochs:
                 if epoch > self.epochs.latest:
                     self.epochs.assign(epoch, start)
-        # At the very end one may begin: of a leader that has not appended yet.
+        # After a clean stop, keep an epoch that begins exactly at the end. It belongs to a leader
+        # that has not appended yet.
         self.epochs.truncate_from_end(end + 1 if self.clean else end)
         self.epochs.truncate_from_start(max(self.log_start, self.segments[0].base_offset))
         log.epochs = self.epochs
         log.latest_epoch = self.epochs.latest
 
     def make_durable(self, log: Log, synced_below: int) -> None:
-        """Sync what was recovered: it may be only in the page cache, yet counts as durable from now.
+        """Sync the checked segments. They may be only in the page cache, but now count as durable.
 
-        Batches from the offset `synced_below` on are written again first, in case their sync has failed
-        (`ports.File.sync`). The high watermark is checkpointed every few seconds, so they are few.
+        Batches from the offset `synced_below` on are first written again. If their earlier sync
+        failed, they can be readable although no later sync would write them (`ports.File.sync`).
+        There are few of them, because the high watermark is checkpointed every few seconds.
         """
         for done in self.recovered:
             if done.next_offset > synced_below:
@@ -284,9 +322,13 @@ class _Opening:
             self.disk.sync_dir(self.path)
 
     def _recover(self, at: int, *, trust: bool, spares: bool = False) -> bool:
-        """Check one segment; true when it ended early and all later ones were dropped.
+        """Check and repair the segment `self.segments[at]`.
 
-        `spares`: only its timestamps are missing, and durable records after damage are worth more.
+        Returns True if the log ends in this segment because of a torn write. The later segments are
+        then deleted. With `trust`, the index entries below the recovery point may be kept.
+
+        `spares` is true if the segment is durable and lacks only its time index. It is then never
+        truncated, because the records after any damage are worth more than the index.
         """
         segment = self.segments[at]
         done = recover_segment(
@@ -303,7 +345,8 @@ class _Opening:
             self.disk.open(segment.path + names.TIME_INDEX, create=True).close()
             return False
         if damaged and done.next_offset < self.keep_below and at + 1 < len(self.segments):
-            # Committed records follow in the next segment. The gap shows when they are joined.
+            # The bad bytes are among committed records. If those continue in the next segment, keep
+            # it. Listing this segment's old size makes `find_gaps` report the loss.
             damaged = self.segments[at + 1].base_offset > self.keep_below
             self.manifest.setdefault(segment.base_offset, Listed(done.file_size))
             self.manifest = dict(sorted(self.manifest.items()))
@@ -319,8 +362,8 @@ class _Opening:
                 done.file_size - done.end,
                 len(self.segments) - at - 1,
             )
-            # Delete later segments first. If the damage were cut off first, a crash would leave a
-            # log that looks whole with a hole in it.
+            # Delete the later segments first. If this segment were truncated first, a crash would
+            # leave a log that looks intact but has a hole.
             remove_segments(self.disk, self.path, self.segments[at + 1 :])
             del self.segments[at + 1 :]
         done.write(self.disk)
@@ -328,7 +371,10 @@ class _Opening:
         return damaged
 
     def _read_tail(self, segment: Segment) -> int:
-        """From the last index entry to the end, by headers. Raises `LogDamaged` if that fails."""
+        """Read the batch headers after the last index entry, and return the log end offset.
+
+        Raises `LogDamaged` if they do not fit the file, its index or the recovery point.
+        """
         pool = FilePool(self.disk, 4)
         try:
             segment.load_sizes(pool)
@@ -358,7 +404,10 @@ class _Opening:
             pool.close()
 
     def _drop_if_below_start(self) -> None:
-        """Kafka: a log that ends below its checkpointed start was deleted; begin at the start."""
+        """Empty a log that ends below its checkpointed start, as Kafka does.
+
+        All of its records were deleted, so it begins again at that start.
+        """
         if self.log_start <= self.segments[-1].base_offset:
             return
         if self.open_active() >= self.log_start:
@@ -373,10 +422,11 @@ class _Opening:
 
 
 def remove_segments(disk: Disk, directory: str, segments: Sequence[Segment]) -> None:
-    """Unlink segments at the end of a log.
+    """Delete segments from the end of a log.
 
-    Last segment first and each durably before the next, so that a crash never leaves a hole; within
-    one `.log` goes first, because an index without log is removed at start.
+    The last segment goes first, and each deletion is durable before the next, so a crash never
+    leaves a hole. Within a segment the `.log` file goes first, because a start removes indexes that
+    have none.
     """
     for segment in reversed(segments):
         for path in segment.file_names():
@@ -385,7 +435,10 @@ def remove_segments(disk: Disk, directory: str, segments: Sequence[Segment]) -> 
 
 
 def _write_again(disk: Disk, segment: Segment, offset: int, end: int) -> None:
-    """Make the pages of a segment dirty, from the batch at `offset` up to the position `end`."""
+    """Rewrite a segment's bytes in place, from about `offset` up to the file position `end`.
+
+    That makes the pages dirty, so that the next sync writes them to the device.
+    """
     with closing(disk.open(segment.path + names.OFFSET_INDEX)) as index:
         base = segment.base_offset
         _, start = offset_index.lookup(index, index.size(), base, offset, pread_blocking)

@@ -14,9 +14,10 @@ Renamed = Callable[[BaseException | None], None]
 def rename_folder(disk: Disk, path: str, target: str) -> None:
     """Rename a partition's directory. Durable once its parent is synced. Blocks. Raises `OSError`.
 
-    Overlayfs cannot rename a directory that comes from a container's image. Its files are then moved one
-    by one, or removed at once if the partition is deleted, since a move would copy them. The topic id goes
-    last, so that a start after a crash treats the rest like the whole.
+    Overlayfs cannot rename a directory that comes from a container's image, so its files are then
+    moved one by one. If the partition is being deleted, they are removed instead, because a move
+    would copy them. `partition.metadata` goes last, so that after a crash the remaining files still
+    have their topic id, and the next start treats them as it would the whole partition.
     """
     try:
         disk.rename(path, target)
@@ -40,16 +41,19 @@ def rename_folder(disk: Disk, path: str, target: str) -> None:
 
 
 class Renames:
-    """One job at a time for each log directory."""
+    """Renames partition directories on the executor, one job at a time for each log directory."""
 
     def __init__(self, disk: Disk, executor: Executor) -> None:
         self._disk = disk
         self._executor = executor
         self._waiting: dict[str, list[tuple[str, str, Renamed]]] = {}
-        """By the directories that have a job running."""
+        """The queued renames of each log directory. It has an entry while a job is running."""
 
     def add(self, home: str, path: str, target: str, done: Renamed) -> None:
-        """Rename within `home`; `done` once that is durable, or has failed."""
+        """Rename `path` to `target` in the log directory `home`.
+
+        Calls `done` once the rename is durable or has failed.
+        """
         running = home in self._waiting
         self._waiting.setdefault(home, []).append((path, target, done))
         if not running:

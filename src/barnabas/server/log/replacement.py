@@ -1,7 +1,7 @@
-"""`Replacement`: the files that take the place of a damaged segment, written batch by batch.
+"""`Replacement`: writes the segment that replaces a damaged one, batch by batch.
 
-They have the names of the cleaner's output and are swapped in the same way, so a crash at any point
-leaves the old segment or the new one.
+Its files have the suffix `.cleaned`, like the cleaner's output, and are swapped in the same way
+(`cleaning/swap.py`). So a crash at any point leaves either the old segment or the new one.
 """
 
 from __future__ import annotations
@@ -26,10 +26,13 @@ NEVER_EXPIRES = 2**62
 
 
 class Replacement:
-    """Made on the event loop. Every method blocks, and may raise `OSError`.
+    """The new files for one damaged segment.
 
-    `producers` is the producer state at the segment's base, if the repair of the segment before has left
-    it. After `finish` it is that at the segment's end.
+    Create it on the event loop. Every method blocks, and may raise `OSError`.
+
+    `producers` is the producer state at the segment's base, if the repair of the previous segment
+    has already computed it, and otherwise None. After `finish` it is the state at the segment's
+    end.
     """
 
     def __init__(self, log: Log, segment: Segment, producers: ProducerStates | None) -> None:
@@ -49,7 +52,7 @@ class Replacement:
         self.size += self._write(names.LOG, [batch.data for batch in batches], self.size)
 
     def finish(self) -> CleanedGroup:
-        """Make the indexes, and everything durable."""
+        """Build the indexes, and make all files durable."""
         self.append(())
         with closing(self._disk.open(self._name(names.LOG))) as file:
             scan = Scan(file, self._base, self._interval)
@@ -102,7 +105,10 @@ class Replacement:
         return producers
 
     def _replay(self, producers: ProducerStates, path: str, start: int) -> bytearray:
-        """Track the batches of a file from offset `start` on; returns its transaction index."""
+        """Apply a file's batches from the offset `start` on to `producers`.
+
+        Returns the transaction index entries for the aborts among them.
+        """
         aborted = bytearray()
         with closing(self._disk.open(path)) as file:
             try:
@@ -114,5 +120,5 @@ class Replacement:
                     if txn := track_batch(producers, header, batch, header.base_offset):
                         aborted += txn.encode()
             except LogDamaged:
-                pass  # an earlier segment that no replica has whole; readers are stopped there
+                pass  # an earlier segment is damaged on every replica, so reads stop there anyway
         return aborted

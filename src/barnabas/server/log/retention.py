@@ -15,13 +15,16 @@ from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import Segment, confirm_max_timestamp, load_max_timestamp
 
 ORDINARY_DELAY_MS: Final = 3_600_000
-"""A record this old when it is written is not remarkable, however short the retention."""
+"""A record must be older than this when it is written to count as expired on arrival.
+
+Smaller delays are normal, however short the retention is.
+"""
 
 
 class Deletion:
-    """Segments removed from a log; `mark` and later `remove` delete their files.
+    """The disk work for segments that were taken out of a log: first `mark`, later `remove`.
 
-    `base` is where the log begins once they are marked.
+    `base` is the base offset of the log's first remaining segment.
     """
 
     __slots__ = ("_directory", "_disk", "_paths", "_snapshots", "_stamps", "base")
@@ -35,21 +38,27 @@ class Deletion:
         self.base = log.bases[0]
 
     def expired_on_arrival(self, retention_ms: int) -> bool:
-        """Whether a segment was past its retention when it was written. Blocks; call before `mark`."""
+        """Whether a segment's records were already past retention when they were written.
+
+        Blocks. Call it before `mark`.
+        """
         limit = max(retention_ms, ORDINARY_DELAY_MS)
         for path, stamp in zip(self._paths, self._stamps, strict=True):
-            with suppress(OSError):  # `mark` reports a disk that fails
+            with suppress(OSError):  # a disk failure is reported by `mark`
                 if 0 <= stamp < self._disk.modified_ms(path + names.LOG) - limit:
                     return True
         return False
 
     def mark(self) -> None:
-        """Give the files the suffix `.deleted`. Blocks.
+        """Rename the segments' files to `.deleted`, and delete their producer snapshots. Blocks.
 
-        Oldest segment first and each made durable before the next, so that a crash never leaves a
-        gap between segments; within one the log goes first, because an index without log is removed
-        at start, while a log without index would be recovered. Only the transaction index records
-        aborts, so a log that a power cut brings back needs it too.
+        The oldest segment goes first, and each is durable before the next, so a crash never leaves
+        a gap between segments.
+
+        Within a segment the `.log` file goes first. A start removes an index without a log, but
+        would recover a log without an index. If there is a transaction index, the `.log` file's
+        rename is synced first. Otherwise a power cut could bring the records back without the index
+        that says which of them were aborted.
         """
         disk = self._disk
         for path in self._paths:
@@ -73,12 +82,14 @@ class Deletion:
 def delete_old_segments(
     log: Log, now_ms: int, high_watermark: int, clock: CheckedClock | None = None
 ) -> tuple[Deletion | None, bool]:
-    """Take the segments that retention allows out of `log`, and move its log start.
+    """Take the segments that are past retention out of `log`, and move its log start.
 
-    Returns what to do on disk (`None`: nothing), and whether the active segment qualifies, too: it
-    was rolled, and is deleted at the next call once the roll is durable. Only segments that the
-    writer is done with are deleted: a rolled one has indexes to be synced even when its data is
-    durable.
+    Returns the `Deletion` to carry out on disk, or None, and whether the log was rolled. It is
+    rolled if the active segment is past retention too. A later call deletes that segment, once the
+    roll is durable.
+
+    A segment is deleted only when the writer has finished with it. After a roll, its indexes may
+    still need a sync even if its batches are durable.
     """
     if log.tiered_start >= 0:
         due = max(0, log.segment_index(log.removable_below))
@@ -118,9 +129,10 @@ def drop_segments(log: Log, count: int) -> Deletion:
 def count_due(
     log: Log, config: LogConfig, now_ms: int, high_watermark: int, clock: CheckedClock | None = None
 ) -> int:
-    """How many segments from the oldest on qualify by one of the rules. Raises `OSError`.
+    """How many of the oldest segments may be deleted by size, age or log start. Raises `OSError`.
 
-    While `clock` holds `now_ms` back, a segment still expires once it was seen to rest for long enough.
+    `clock` may be keeping `now_ms` behind the wall clock after a suspicious jump. A segment then
+    still expires if this node has itself seen it go unmodified for `retention.ms`.
     """
     deletes = "delete" in config.cleanup_policy
     excess = log.size() - config.retention_bytes if config.retention_bytes >= 0 else -1
@@ -160,6 +172,7 @@ def _active_is_empty(log: Log) -> bool:
 
 
 def _rested_ms(log: Log, segment: Segment, clock: CheckedClock) -> int:
+    """How long the segment has certainly gone unmodified, whichever clock is right."""
     if segment is log.segments[-1] and log.stored_offset < log.end_offset:
         return 0
     try:
@@ -171,11 +184,11 @@ def _rested_ms(log: Log, segment: Segment, clock: CheckedClock) -> int:
 def _expired(log: Log, segment: Segment, now_ms: int, retention_ms: int) -> bool:
     stamp = load_max_timestamp(segment, log.pool, pread_blocking)
     if now_ms - stamp > retention_ms and segment.base_offset < log.settled_base:
-        with suppress(LogDamaged):  # else a damaged segment would stop retention for good
+        with suppress(LogDamaged):  # otherwise a damaged segment would stop retention for ever
             stamp = confirm_max_timestamp(segment, log.pool, pread_blocking)
     if stamp < 0:
         if segment is log.segments[-1] and log.stored_offset < log.end_offset:
-            return False  # its newest records are younger than its file
+            return False  # its newest records are still in memory, so the file's time is too old
         stamp = log.disk.modified_ms(segment.file(names.LOG))
     return now_ms - stamp > retention_ms
 

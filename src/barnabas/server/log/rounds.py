@@ -1,7 +1,10 @@
-"""The blocking halves of the writer: what a write round and a sync round do to the disk.
+"""The blocking disk calls of the log writer and the syncer.
 
-These functions run on the executor (small write rounds on the event loop). They touch no state
-of a `Log`; all they need is fixed when the round begins.
+A *round* is one job that writes, or syncs, many logs together. A *piece* (`Pending`) is the batches
+and index entries that are waiting to be written to one segment.
+
+These functions run on the executor, except for small write rounds, which run on the event loop.
+They change no state of a `Log`. Everything that they need is fixed when the round begins.
 """
 
 from __future__ import annotations
@@ -21,10 +24,15 @@ Opener = Callable[[str], File]
 
 
 class SyncPlan:
-    """What one log needs to become durable up to `offset`.
+    """The work that makes one log durable up to `offset`.
 
-    `base`, `position`: of the segment that `offset` stands in, and where. `gaps`: how many of
-    `SyncState.gaps` it closes.
+    Attributes:
+        base: The base offset of the segment in which the synced data ends.
+        position: The position of `offset` in that segment.
+        paths: The files to sync.
+        rolled: The last piece of each segment that was closed, with its producer snapshot.
+        new_names: Whether files were created, so that the partition's directory needs a sync.
+        gaps: How many of the writes that bypassed the journal (`SyncState.gaps`) it covers.
     """
 
     __slots__ = (
@@ -59,12 +67,15 @@ class SyncPlan:
 
 
 def write_pieces(disk: Disk, opened: Opener, pieces: list[Pending], *, synced: bool) -> None:
-    """Write the pieces of one log. Raises `OSError`; then the log's files cannot be trusted. After
-    `Exhausted` the same pieces may be written again.
+    """Write the pieces of one log to its segments and indexes.
 
-    Between an old segment and the new one `synced` makes the old one durable first, bytes and name:
-    otherwise a power cut could keep the new segment and lose the old one or its end, a hole that
-    recovery cannot tell from one left by compaction. (In page-cache mode that risk is Kafka's own.)
+    After an `OSError` the log's files cannot be trusted, except after `Exhausted`, when the same
+    pieces may be written again.
+
+    With `synced`, a closed segment and its name are made durable before the next segment is
+    created. Otherwise a power cut could keep the new segment but lose the old one or its end, and
+    recovery cannot tell such a hole from one left by compaction. Page-cache mode accepts that risk,
+    as Kafka does.
     """
     for piece in pieces:
         segment = piece.segment
@@ -87,7 +98,7 @@ def write_pieces(disk: Disk, opened: Opener, pieces: list[Pending], *, synced: b
                 try:
                     file.pwritev([piece.txn_entries], size)
                 except Exhausted:
-                    file.truncate(size)  # the next attempt must not append to a part of them
+                    file.truncate(size)  # remove partial entries, since the retry appends them all
                     raise
         if piece.last and synced:
             log_file.sync()
@@ -97,10 +108,10 @@ def write_pieces(disk: Disk, opened: Opener, pieces: list[Pending], *, synced: b
 def write_round(
     disk: Disk, work: list[tuple[Log, list[Pending], bool]], files: dict[str, File]
 ) -> dict[Log, OSError]:
-    """A whole round on the executor. What failed, by log.
+    """Write the pieces of all logs in a round, on the executor. Returns the errors, by log.
 
-    `files` are open already; others are opened here, and however often a log has rolled, those of
-    one segment at a time.
+    `files` are already open. Other files are opened here for one segment at a time, so a log that
+    has rolled many times does not need many descriptors.
     """
     failed: dict[Log, OSError] = {}
     for log, pieces, synced in work:
@@ -136,9 +147,9 @@ def sync_round(
     plans: list[SyncPlan],
     files: dict[str, File],
 ) -> dict[str, OSError]:
-    """Make everything in `plans` durable. The errors, by log directory; none is ever retried.
+    """Carry out the plans. Returns the errors, by log directory. A failed sync is never retried.
 
-    `files` are open already, and any others are opened here.
+    `files` are already open, and any others are opened here.
     """
     failed: dict[str, OSError] = {}
     groups: dict[str, list[SyncPlan]] = {}
@@ -163,7 +174,10 @@ def sync_round(
 
 
 def _close_segments(disk: Disk, plan: SyncPlan) -> None:
-    """After the data: producer snapshots of rolled segments, then the names of new files."""
+    """Write the producer snapshots of rolled segments, and sync the partition's directory.
+
+    Call this after the segments themselves are synced.
+    """
     log = plan.log
     for piece in plan.rolled:
         write_snapshot(disk, log.path, piece.next_base, piece.snapshot)

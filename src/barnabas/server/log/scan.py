@@ -1,4 +1,7 @@
-"""Reading a segment batch by batch at start-up: full checks, or headers alone."""
+"""Reads a segment file batch by batch, either verifying each batch or reading only headers.
+
+An "old message" is one of magic 0 or 1, the formats before record batches.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +26,21 @@ from barnabas.server.log.segment import MIN_LENGTH, MIN_LENGTH_V2, OVERHEAD
 
 MAGIC_AT: Final = 16
 UNLIKELY_EPOCH_STEP: Final = 1024
-"""If the last batch's epoch differs from the one before in one bit of this value or more, it is damaged."""
+"""The smallest bit value that counts as a flipped bit in the last batch's leader epoch.
+
+No later batch can confirm that epoch. It counts as damaged if it differs from the previous epoch in
+exactly one bit, worth this much or more.
+"""
 BLOCK: Final = 1 << 20
 """Bytes per read, unless one batch is larger."""
 MAX_BATCH: Final = 256 << 20
-"""A damaged length must not make recovery read a whole segment at once. So a leader accepts no larger
-batch, whatever `max.message.bytes` says."""
+"""The largest batch that a log may hold, so that a damaged length cannot cause a huge read.
+
+A leader therefore accepts no larger batch, whatever `max.message.bytes` says.
+"""
 _LENGTH: Final = Struct(">8xi")
 _OLD: Final = Struct(">qiibbq")
-"""offset, size, CRC-32, magic, attributes and (magic 1) timestamp of an old message."""
+"""The offset, size, CRC-32, magic, attributes and (with magic 1) timestamp of an old message."""
 
 
 Valid = tuple[int, int, int, int, int]
@@ -39,7 +48,7 @@ Valid = tuple[int, int, int, int, int]
 
 
 class Blocks:
-    """A window over a file that only moves forward, so that most bytes are read once."""
+    """A read buffer that moves forward through a file, so that most bytes are read only once."""
 
     __slots__ = ("_block", "_end", "_file", "_start", "view")
 
@@ -51,8 +60,10 @@ class Blocks:
         self._start = 0
 
     def find(self, position: int, n: int) -> int:
-        """Where in `view` the byte at file position `position` is, with `n` bytes from there on
-        (fewer at the end of the file)."""
+        """Load `n` bytes from the file position `position` into `view`, and return their index.
+
+        Fewer bytes are loaded at the end of the file.
+        """
         at = position - self._start
         if at < 0 or at + n > len(self.view):
             size = min(max(self._block, n), self._end - position)
@@ -62,9 +73,9 @@ class Blocks:
 
 
 def headers(file: File, position: int, end: int) -> Iterator[tuple[int, BatchHeader]]:
-    """Headers of the batches of magic 2 from `position` up to `end`; old messages are passed over.
+    """Yield (position, header) for each batch from `position` up to `end`, skipping old messages.
 
-    Raises `LogDamaged` where no batch can begin.
+    Raises `LogDamaged` at bytes that cannot be the start of a batch.
     """
     blocks = Blocks(file, end)
     while position + OVERHEAD < end:
@@ -82,9 +93,10 @@ def headers(file: File, position: int, end: int) -> Iterator[tuple[int, BatchHea
 def whole_batches(
     file: File, position: int, end: int, block: int = BLOCK
 ) -> Iterator[tuple[int, memoryview]]:
-    """(position, bytes) of each batch or old message from `position` up to `end`, unchecked.
+    """Yield (position, bytes) for each batch or old message up to `end`, without checking CRCs.
 
-    `block`: bytes per read. Raises `LogDamaged` where none can begin, or one is cut off.
+    `block` is the size of each read. Raises `LogDamaged` at bytes that cannot be the start of a
+    batch, or if a batch is incomplete.
     """
     blocks = Blocks(file, end, block)
     while position < end:
@@ -100,12 +112,17 @@ def whole_batches(
 
 
 class Scan:
-    """A segment checked from `position` on, and the index entries that belong to what is valid.
+    """Verifies a segment from `position` on, and builds the index entries for its valid batches.
 
-    `end` is where the first invalid byte is (the file's size when there is none); `next_offset`
-    follows the last valid batch. Bad bytes at an offset below `keep_below` are damage, not a torn
-    write: the scan continues after them if it can, and sets `has_holes`. `dense`: the last batch
-    cannot follow a gap.
+    The constructor runs the scan. Afterwards `end` is the position after the last valid batch, and
+    `next_offset` the offset after it.
+
+    Bad bytes normally end the scan, as a torn write. Below the offset `keep_below` they are
+    corruption instead, so the scan resumes at the next valid batch if it can, and sets `has_holes`.
+
+    No checksum covers a batch's base offset or leader epoch, so a jump in either is compared with
+    the following batches. `known_epochs` are the checkpointed epochs. `dense` says that the segment
+    was never compacted, so a gap before its last batch means a damaged offset.
     """
 
     def __init__(
@@ -129,9 +146,9 @@ class Scan:
         self.offset_entries = bytearray()
         self.time_entries = bytearray()
         self.epochs: list[tuple[int, int]] = []
-        """(epoch, base offset) wherever the epoch of batches rises."""
+        """The (epoch, base offset) of each batch whose leader epoch is higher than any before."""
         self.first_timestamp: int | None = None
-        """Largest timestamp of the first batch, when the scan began with it."""
+        """The max timestamp of the segment's first batch, if the scan included that batch."""
         self.max_timestamp = max_timestamp
         self.max_timestamp_offset = max_timestamp_offset
         self.time_last = time_last
@@ -143,7 +160,7 @@ class Scan:
         self._run(file, file.size())
 
     def _run(self, file: File, size: int) -> None:
-        """Kafka's `LogSegment.recover`. Stops at the first thing that is not a batch."""
+        """Scan until bad bytes end the segment, like Kafka's `LogSegment.recover`."""
         blocks = Blocks(file, size)
         limit = self._base + offset_index.MAX_RELATIVE
         epoch = -1
@@ -167,16 +184,19 @@ class Scan:
             if batch is None or batch[0] < self.next_offset or batch[1] > limit:
                 if self.next_offset >= self._keep_below:
                     return
-                # After a torn write at the high watermark there may be later, unacknowledged bytes.
+                # Resume only at an offset up to `keep_below`. A later batch may just be an
+                # unacknowledged one that survived after a torn write.
                 found = next_valid_batch(file, position, size, self.next_offset, limit + 1)
                 if found is None or found[1] > self._keep_below:
                     return
                 position, self.has_holes = found[0], True
-                self.index_position = -self._interval  # readers must be able to begin here
+                # Index the next batch, so reads can skip the hole.
+                self.index_position = -self._interval
                 continue
             base, last, nbytes, timestamp, batch_epoch = batch
             self._note(position, last, timestamp)
-            # From `keep_below` on a batch with a flipped epoch stays, and the scrub finds it.
+            # At or above `keep_below`, a batch with a flipped epoch is kept for the scrubber to
+            # find, but its epoch is not recorded.
             if batch_epoch > epoch and not self._has_flipped_epoch(blocks, position, size, batch):
                 epoch = batch_epoch
                 self.epochs.append((epoch, base))
@@ -186,17 +206,20 @@ class Scan:
     def _is_flipped(self, blocks: Blocks, position: int, size: int, batch: Valid) -> bool:
         """Whether a gap in the offsets comes from a damaged base offset, which no checksum covers."""
         if position and self.next_offset == self._base:
-            return False  # the scan begins here
+            return False  # the scan starts at this batch, so there is no gap to judge
         behind = position + batch[2]
         if behind == size:
-            # An old compressed message has only its last offset.
+            # An old message (epoch -1) is exempt: a compressed one stores only its last offset.
             return self._dense and batch[4] >= 0
         self._dense = False  # if this gap is real, the topic was compacted once
         following = valid_batch(blocks, behind, size)
         return following is not None and self.next_offset <= following[0] <= batch[1]
 
     def _has_flipped_epoch(self, blocks: Blocks, position: int, size: int, batch: Valid) -> bool:
-        """The same for a rise of the leader epoch that the epoch checkpoint does not know of."""
+        """Whether a rise of the leader epoch comes from a flipped bit, which no checksum detects.
+
+        An epoch that the epoch checkpoint confirms is always accepted.
+        """
         if self._known_epochs is None:
             return False
         known = self._known_epochs.epoch_for_offset(batch[0])
@@ -208,7 +231,8 @@ class Scan:
         if following is not None:
             if not max(0, before) <= following[4] < batch[4]:
                 return False
-            # One of the two is damaged. The third batch says which.
+            # The next batch has a lower epoch, so one of the two is damaged. The third batch
+            # decides.
             behind += following[2]
             third = valid_batch(blocks, behind, size) if behind < size else None
             return third is None or third[4] != batch[4]
@@ -216,7 +240,7 @@ class Scan:
         return before >= 0 and change >= UNLIKELY_EPOCH_STEP and change.bit_count() == 1
 
     def _note(self, position: int, last: int, timestamp: int) -> None:
-        """The same index entries that appending the batch makes."""
+        """Update the timestamps and index entries for a batch, exactly as an append does."""
         if position == 0:
             self.first_timestamp = timestamp
         if timestamp > self.max_timestamp:
@@ -228,7 +252,7 @@ class Scan:
             self.add_time_entry()
 
     def add_time_entry(self) -> None:
-        """An entry for the largest timestamp, unless there is one."""
+        """Add a time index entry for the largest timestamp so far, unless it already has one."""
         if self.max_timestamp > self.time_last:
             relative = self.max_timestamp_offset - self._base
             self.time_entries += time_index.ENTRY.pack(self.max_timestamp, relative)
@@ -243,8 +267,10 @@ def batch_is_valid(file: File, position: int, size: int) -> bool:
 def next_valid_batch(
     file: File, bad: int, end: int, lowest: int, limit: int
 ) -> tuple[int, int] | None:
-    """(position, base offset) of the first valid batch after the bad bytes at `bad` whose offsets
-    are from `lowest` up to `limit`.
+    """Find the first valid batch after the bad bytes at the position `bad`.
+
+    Its offsets must be at least `lowest` and below `limit`. Returns its position and base offset,
+    or None.
     """
     blocks = Blocks(file, end)
     for position in _candidates(file, bad, end):
@@ -258,8 +284,10 @@ def next_valid_batch(
 
 
 def _candidates(file: File, bad: int, end: int) -> Iterator[int]:
-    """Positions to try: first the bad batch's declared end (a record's value may look like a
-    batch), then every position with the right magic byte.
+    """The positions at which a batch might begin after the bad bytes at `bad`.
+
+    The end that the bad batch declares comes first, because a record's value inside it may look
+    like a batch. Then comes every position with the right magic byte.
     """
     size = _size_at(memoryview(file.pread(HEADER_SIZE, bad)), 0)
     if size and bad + size < end:
@@ -271,9 +299,10 @@ def _candidates(file: File, bad: int, end: int) -> Iterator[int]:
 
 
 def _size_at(view: memoryview, at: int) -> int:
-    """Size of the batch at `at`, by its length and magic; 0 for nonsense.
+    """The size that the batch at `at` declares, or 0 if its length or magic is impossible.
 
-    The minimum is checked before any CRC: of zero-filled bytes length, magic and CRC all agree.
+    The minimum length must be checked before any CRC, because a run of zeros would pass as an old
+    message with a correct CRC.
     """
     if len(view) - at < OVERHEAD + MIN_LENGTH:
         return 0
@@ -301,7 +330,7 @@ def valid_batch(blocks: Blocks, position: int, end: int) -> Valid | None:
 
 
 def _valid_old(view: memoryview) -> Valid | None:
-    """The same for a message of magic 0 or 1; a compressed one carries its last offset."""
+    """Like `valid_batch`, for an old message. A compressed one stores only its last offset."""
     offset, _, crc, magic, _, timestamp = _OLD.unpack(bytes(view[: _OLD.size]).ljust(26, b"\0"))
     if crc32(view[16:]) != crc & 0xFFFFFFFF:
         return None

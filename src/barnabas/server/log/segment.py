@@ -1,4 +1,4 @@
-"""One segment: its files, what of them is written, and the walk over its batches."""
+"""`Segment`: the files and sizes of one log segment, and functions that read its batch headers."""
 
 from __future__ import annotations
 
@@ -14,34 +14,42 @@ from barnabas.server.log.files import FilePool
 from barnabas.server.log.lookup import Pread
 
 UNKNOWN: Final = -2
-"""Not read from disk yet (-1 is a value: no timestamp)."""
+"""Marks a value that has not been read from disk yet. It is not -1, which means "no timestamp"."""
 
 UNKNOWN_TIME: Final = -(2**63)
 
 OVERHEAD: Final = 12
 MIN_LENGTH: Final = 14
-"""Smallest length a log may hold: a magic 0 message without key and value."""
+"""The smallest valid length field, which is that of a magic 0 message without key and value."""
 MIN_LENGTH_V2: Final = 49
 
 PEEK: Final = Struct(">qi4xb6xi8xq")
-"""base offset, length, magic, last offset delta, max timestamp of a batch of magic 2."""
+"""The base offset, length, magic, last offset delta and max timestamp of a batch of magic 2."""
 _V1_TIMESTAMP: Final = Struct(">q")
 _FINGERPRINT: Final = Struct(">q9xI")
 WALK_CHUNK: Final = 4096
-"""Bytes per read of a walk: most end within an index interval."""
+"""The size of each read in `walk`. Most walks end within one index interval."""
 
 Place = tuple[int, int, int, int, int]
 """(position, base offset, last offset, size, max timestamp) of one batch in a file."""
 
 
 class Segment:
-    """Files of one base offset. The sizes are those of the files, not of pending bytes.
+    """One segment of a log: the files that share a base offset.
 
-    `size`, `offset_bytes`, `time_bytes`: bytes of `.log`, `.index` and `.timeindex` that hold data.
-    `has_txns`: whether there is a `.txnindex`. `mark`: a suffix on all its names, `.swap` while it
-    takes the place of others. `first_timestamp`, of its first batch, `max_timestamp` and
-    `max_timestamp_offset`: the largest timestamp and the last offset of its batch, `UNKNOWN` until
-    loaded.
+    The sizes count only what has been written to the files, not batches that are still in memory.
+    Sizes and timestamps may be `UNKNOWN` until they are loaded.
+
+    Attributes:
+        size: The bytes of data in the `.log` file.
+        offset_bytes: The bytes of entries in the `.index` file.
+        time_bytes: The bytes of entries in the `.timeindex` file.
+        has_txns: Whether there is a `.txnindex` file.
+        mark: An extra suffix on all its file names. It is `.swap` while the segment is being
+            swapped in, and otherwise empty.
+        first_timestamp: The max timestamp of its first batch.
+        max_timestamp: The largest timestamp in the segment.
+        max_timestamp_offset: The last offset of the batch with that timestamp.
     """
 
     __slots__ = (
@@ -68,27 +76,28 @@ class Segment:
         self.path = f"{directory}/{names.offset_name(base_offset)}"
         self.base_offset = base_offset
         self.size = 0
-        #: Of a closed segment: its size when the log was opened. The file must not be shorter.
+        #: A closed segment's size when the log was opened. A shorter file is damaged.
         self.listed_size = 0
-        #: Of a closed segment: the checksum of its first batch when it was listed; 0 if unknown.
+        #: The CRC of the first batch, as the manifest lists it, or 0 if unknown. It shows whether
+        #: the file was replaced by another.
         self.fingerprint = 0
         self.offset_bytes = 0
         self.time_bytes = 0
         self.has_txns = False
-        #: Of a closed segment: the size and CRC of its transaction index, once a manifest has them.
+        #: The size and CRC of a closed segment's transaction index, cached for the manifest.
         self.txn_checksum: tuple[int, int] | None = None
         self.mark = ""
         self.first_timestamp = UNKNOWN
         self.max_timestamp = -1
         self.max_timestamp_offset = base_offset
         self.created_ms = 0
-        #: The bytes from this position on were written after that time.
+        #: The bytes from `fresh_position` on were written after the time `fresh_ms`.
         self.fresh_position = 0
         self.fresh_ms = UNKNOWN_TIME
         self.jitter_ms = 0
 
     def file(self, suffix: str) -> str:
-        """Path of its file of a kind, under the name that it has now."""
+        """The current path of the segment's file with this suffix."""
         return self.path + suffix + self.mark
 
     def file_names(self) -> list[str]:
@@ -96,11 +105,11 @@ class Segment:
         return [self.file(suffix) for suffix in names.SEGMENT_SUFFIXES]
 
     def move_to(self, directory: str) -> None:
-        """The partition directory got another name."""
+        """Update the path, after the partition's directory was renamed."""
         self.path = f"{directory}/{names.offset_name(self.base_offset)}"
 
     def load_sizes(self, pool: FilePool) -> None:
-        """Learn the sizes of a segment that was only listed so far. Cheap: no data is read."""
+        """Load the file sizes if they are still `UNKNOWN`. This is cheap, as no data is read."""
         if self.size != UNKNOWN:
             return
         self.offset_bytes = whole(pool.get(self.file(names.OFFSET_INDEX)).size(), 8)
@@ -108,18 +117,22 @@ class Segment:
         self.size = max(pool.get(self.file(names.LOG)).size(), self.listed_size)
 
     def forget(self, pool: FilePool) -> None:
-        """Close its files: it is about to be renamed or removed."""
+        """Drop the segment's files from the pool. Call it before they are renamed or removed."""
         for path in self.file_names():
             pool.drop(path)
 
 
 def read_fingerprint(disk: Disk, segment: Segment) -> int:
-    """The checksum field of the batch at the base offset, 0 without one. Blocks. Raises `OSError`."""
+    """Read a segment's fingerprint, which is the CRC field of its first batch.
+
+    Returns 0 if the file is missing, or does not begin with a batch at the base offset. Blocks.
+    Raises `OSError`.
+    """
     try:
         with closing(disk.open(segment.file(names.LOG))) as file:
             head = file.pread(_FINGERPRINT.size, 0)
     except FileNotFoundError:
-        return 0  # the scrub reports it
+        return 0  # the scrubber reports the missing file
     base, checksum = _FINGERPRINT.unpack(head) if len(head) == _FINGERPRINT.size else (-1, 0)
     return checksum if base == segment.base_offset else 0
 
@@ -130,7 +143,7 @@ def whole(nbytes: int, width: int) -> int:
 
 
 def listed(directory: str, base_offset: int, has_txns: bool) -> Segment:
-    """A segment that was seen in a directory and of which nothing has been read."""
+    """A `Segment` for files that a directory listing showed. Its sizes are still `UNKNOWN`."""
     segment = Segment(directory, base_offset)
     segment.has_txns = has_txns
     segment.size = segment.offset_bytes = segment.time_bytes = UNKNOWN
@@ -139,18 +152,20 @@ def listed(directory: str, base_offset: int, has_txns: bool) -> Segment:
 
 
 def create_files(disk: Disk, segment: Segment) -> None:
-    """Make the empty files of a new segment; their names are durable after `sync_dir`.
+    """Create the empty files of a new segment. Their names are durable after `sync_dir`.
 
-    Indexes first: Kafka and we rebuild a log without index, which costs a scan for nothing.
+    The indexes come first, because after a crash both Kafka and Barnabas would needlessly scan a
+    `.log` file that has no index.
     """
     for suffix in (names.OFFSET_INDEX, names.TIME_INDEX, names.LOG):
         disk.open(segment.path + suffix, create=True).close()
 
 
 def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
-    """The batches from `position` (a batch's start) up to `end`, by their headers alone.
+    """Yield each batch from `position` up to `end`, reading only the headers.
 
-    Raises `LogDamaged` where no batch can begin; stops before one that passes `end`.
+    `position` must be the start of a batch. The walk stops before a batch that extends past `end`.
+    Raises `LogDamaged` at bytes that cannot be the start of a batch.
     """
     block, start = b"", position
     unpack = PEEK.unpack_from
@@ -161,7 +176,7 @@ def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
             if len(block) < PEEK.size:
                 if len(block) < OVERHEAD + MIN_LENGTH:
                     return
-                block += bytes(PEEK.size - len(block))  # a short old message at the end
+                block += bytes(PEEK.size - len(block))  # pad a last message of magic 0 or 1
         base, length, magic, delta, timestamp = unpack(block, at)
         if magic == 2:
             damaged = length < MIN_LENGTH_V2 or delta < 0
@@ -173,7 +188,7 @@ def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
         if position + size > end:
             return
         if magic < 2:
-            delta = 0  # an old wrapper's offset is that of its last message
+            delta = 0  # a compressed message of magic 0 or 1 stores its last offset
             timestamp = _V1_TIMESTAMP.unpack_from(block, at + 18)[0] if magic == 1 else -1
         yield position, base, base + delta, size, timestamp
         position += size
@@ -182,10 +197,10 @@ def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
 def locate(
     segment: Segment, log: File, index: File, offset: int, end: int, pread: Pread, floor: int = 0
 ) -> Place | None:
-    """The first batch between the file positions `floor` and `end` whose last offset is >=
-    `offset`.
+    """Find the first batch whose last offset is at least `offset`, or return None.
 
-    Raises `LogDamaged` if the batches end before `end`: later ones would be skipped silently.
+    Only the file positions from `floor` to `end` are searched. Raises `LogDamaged` if the batches
+    stop before `end`, because any later ones would otherwise be skipped silently.
     """
     _, position = offset_index.lookup(
         index, segment.offset_bytes, segment.base_offset, offset, pread
@@ -201,9 +216,9 @@ def locate(
 
 
 def load_max_timestamp(segment: Segment, pool: FilePool, pread: Pread) -> int:
-    """Largest timestamp of a segment, -1 for none.
+    """The largest timestamp in a segment, or -1 if it has none.
 
-    A segment that is no longer written to ends its time index with it.
+    For a closed segment it is read from the last entry of the time index.
     """
     if segment.max_timestamp == UNKNOWN:
         segment.load_sizes(pool)
@@ -215,10 +230,10 @@ def load_max_timestamp(segment: Segment, pool: FilePool, pread: Pread) -> int:
 
 
 def confirm_max_timestamp(segment: Segment, pool: FilePool, pread: Pread) -> int:
-    """`load_max_timestamp`, checked against the batches, because no checksum covers the time index.
+    """Like `load_max_timestamp`, but verified, because no checksum covers the time index.
 
-    The batch that the index names and the last batches must agree with it. Otherwise all are looked
-    at. Raises `LogDamaged`.
+    The batch that the index names must have that timestamp, and the last batches must not have a
+    later one. Otherwise the headers of all batches are read. Raises `LogDamaged`.
     """
     stamp = load_max_timestamp(segment, pool, pread)
     index = pool.get(segment.file(names.OFFSET_INDEX))
@@ -237,7 +252,7 @@ def confirm_max_timestamp(segment: Segment, pool: FilePool, pread: Pread) -> int
 
 
 def load_first_timestamp(segment: Segment, pool: FilePool, pread: Pread) -> int:
-    """Timestamp of the first batch of a segment that is no longer written to, -1 for none."""
+    """The max timestamp of a closed segment's first batch, or -1 if there is none."""
     if segment.first_timestamp == UNKNOWN:
         segment.load_sizes(pool)
         file = pool.get(segment.file(names.LOG))

@@ -1,14 +1,16 @@
-"""Running out is not breaking: a call to the disk that lacks a resource waits until it is back.
+"""Makes a disk call that lacks a resource wait for it, instead of failing the log directory.
 
-A node reaches its files only through `PatientDisk`, so this one rule covers every place.
+Running out of space, descriptors or memory does not mean that the disk is broken. A node reaches
+its files through `PatientDisk`, so these rules apply everywhere:
 
-* In a job on the executor the call is repeated until it succeeds. To the rest of the node that is a slow
-  disk, and no job has to undo half of its work.
-* The event loop must not wait, so there the call raises `Exhausted`. A write then goes to the executor, a
-  request gets a retriable error, and periodic work is left for its next turn.
-* A sync is never repeated, whatever its error: the kernel may have dropped the pages.
+* In a job on the executor, the call is repeated until it succeeds. The rest of the node sees only a
+  slow disk, and no job has to undo half of its work.
+* The event loop must not wait, so there the call raises `Exhausted`. A write then moves to the
+  executor, a request gets a retriable error, and periodic work is left for its next run.
+* A sync is never repeated, whatever its error, because the kernel may have dropped the pages.
 
-`Shortages` logs which resource is missing, and tells those who can free some or refuse work.
+`Shortages` logs which resource is missing, and notifies listeners that can free some or refuse new
+work.
 """
 
 from __future__ import annotations
@@ -48,11 +50,12 @@ RESOURCES: Final = {
 _OF_A_VOLUME: Final = frozenset({SPACE, INODES, QUOTA, FILE_SIZE})
 
 RETRY_MS: Final = 100
-#: Writes are refused once a job has waited for so long. Closing idle files often helps sooner.
+#: Writes are refused once a job has waited this long. Closing idle files often helps sooner.
 REFUSE_AFTER_MS: Final = 300
-#: A job that has not reported for so long has got what it waited for.
+#: A job that has not reported a failure for this long is assumed to have stopped waiting.
 WAITING_MS: Final = 500
-#: A shortage is over after so long without a failure. That outlasts the pauses of periodic work.
+#: A shortage is over after this long without a failure. That is longer than the pauses between runs
+#: of periodic work.
 QUIET_MS: Final = 6_000
 
 
@@ -77,18 +80,21 @@ class Shortage(NamedTuple):
 
 
 class Shortages:
-    """What a node has run out of. Only `endure` may be called off the event loop."""
+    """Tracks the resources that a node has run out of.
+
+    Only `endure` may be called off the event loop.
+    """
 
     def __init__(self, clock: Clock, executor: Executor, disk: Disk) -> None:
         self._clock = clock
         self._executor = executor
-        #: The machine's own disk, for work that is given up rather than waited for.
+        #: The disk without retries, for work that must fail instead of waiting.
         self.bare_disk = disk
-        #: Called for each failed call, at most every `RETRY_MS` for a job.
+        #: Called for each failed call. A waiting job causes at most one call every `RETRY_MS`.
         self.listeners: list[Callable[[Shortage], None]] = []
-        #: By resource: those that are logged and not over, with the time of their last failure.
+        #: The current shortages by resource, each with the time of its last failure.
         self._current: dict[str, tuple[Shortage, int]] = {}
-        #: By resource and file: those for which a job waits, with the time of its last report.
+        #: The shortages that jobs wait for, by resource and file, each with its last report's time.
         self._awaited: dict[tuple[str, str], tuple[Shortage, int]] = {}
         self._timer: Timer | None = None
         self._given_up = False
@@ -105,7 +111,7 @@ class Shortages:
         return [shortage for shortage, at_ms in self._awaited.values() if at_ms >= horizon_ms]
 
     def give_up(self) -> None:
-        """The node stops. From now on no call waits."""
+        """Make all calls fail instead of waiting from now on, because the node is stopping."""
         self._given_up = True
         if self._timer is not None:
             self._timer.cancel()
@@ -119,10 +125,12 @@ class Shortages:
         *,
         reading: bool = False,
     ) -> T:
-        """A call on `path` has raised `error`. Repeat it with `again` while its errno is in `passing`.
+        """Retry a call on `path` that raised `error`, for as long as its errno is in `passing`.
 
-        Raises `Exhausted` if this is not a job, and any other error with the file's name. With
-        `reading`, an error of the device is raised as `ReadFailed`.
+        `again` repeats the call, and its result is returned. Raises `Exhausted` if the caller
+        cannot wait, because it is not a job on the executor or the node is stopping. Any other
+        error is raised with the file's name added. With `reading`, a device error is raised as
+        `ReadFailed`.
         """
         waited_ms = 0
         while error.errno is not None and error.errno in passing:
@@ -139,17 +147,18 @@ class Shortages:
                 error = next_error
         if error.errno is not None:
             error.filename = error.filename or path
-            # A subclass says that the file is missing or forbidden, and EROFS that writes have failed.
+            # These are not `ReadFailed`: a subclass of `OSError` means that the file is missing or
+            # forbidden, and EROFS means that earlier writes have failed.
             if reading and type(error) is OSError and error.errno != errno.EROFS:
                 raise ReadFailed(error.errno, error.strerror, error.filename) from error
         raise error
 
     def note(self, error: OSError) -> None:
-        """A call that was not made through `PatientDisk` has failed for lack of a resource."""
+        """Record a lack of resources in a call that was not made through `PatientDisk`."""
         self._note(Shortage(self._resource(error), error), 0)
 
     def _resource(self, error: OSError) -> str:
-        """A volume without inodes reports that it has no space."""
+        """Name the missing resource. ENOSPC can mean a lack of either space or inodes."""
         if error.errno == errno.ENOSPC:
             with suppress(OSError):
                 directory = str(error.filename).rpartition("/")[0]
@@ -187,7 +196,7 @@ class Shortages:
 
 
 class PatientDisk:
-    """`ports.Disk` with the rule of this module. Each of its errors names the file."""
+    """A `ports.Disk` whose calls wait for missing resources. Each of its errors names the file."""
 
     def __init__(self, shortages: Shortages) -> None:
         self._disk = shortages.bare_disk
@@ -207,81 +216,84 @@ class PatientDisk:
             return self._endure(error, path, call, reading=True)
 
     def exists(self, path: str) -> bool:
-        """See `ports.Disk`."""
+        """Whether a file or directory exists at `path`."""
         return self._read(path, lambda: self._disk.exists(path))
 
     def is_dir(self, path: str) -> bool:
-        """See `ports.Disk`."""
+        """Whether `path` is a directory."""
         return self._read(path, lambda: self._disk.is_dir(path))
 
     def list_dir(self, path: str) -> list[str]:
-        """See `ports.Disk`."""
+        """The names in a directory, sorted."""
         return self._read(path, lambda: self._disk.list_dir(path))
 
     def make_dirs(self, path: str) -> None:
-        """See `ports.Disk`."""
+        """Create a directory and its parents."""
         self._call(path, lambda: self._disk.make_dirs(path))
 
     def unlink(self, path: str) -> None:
-        """See `ports.Disk`."""
+        """Remove a file, if it exists."""
         self._call(path, lambda: self._disk.unlink(path))
 
     def remove_tree(self, path: str) -> None:
-        """See `ports.Disk`."""
+        """Remove a directory and its contents, if it exists."""
         self._call(path, lambda: self._disk.remove_tree(path))
 
     def file_size(self, path: str) -> int:
-        """See `ports.Disk`."""
+        """The length of a file in bytes."""
         return self._read(path, lambda: self._disk.file_size(path))
 
     def modified_ms(self, path: str) -> int:
-        """See `ports.Disk`."""
+        """A file's modification time."""
         return self._read(path, lambda: self._disk.modified_ms(path))
 
     def set_modified_ms(self, path: str, when_ms: int) -> None:
-        """See `ports.Disk`."""
+        """Set a file's modification time."""
         self._call(path, lambda: self._disk.set_modified_ms(path, when_ms))
 
     def lock(self, path: str) -> Callable[[], None]:
-        """See `ports.Disk`."""
+        """Lock a file, and return the function that releases the lock."""
         return self._call(path, lambda: self._disk.lock(path))
 
     def file_id(self, path: str) -> tuple[int, int]:
-        """See `ports.Disk`."""
+        """A file's (device, inode)."""
         return self._call(path, lambda: self._disk.file_id(path))
 
     def inode_generation(self, path: str) -> int:
-        """See `ports.Disk`."""
+        """A number that differs between files that have had the same inode, or 0."""
         return self._call(path, lambda: self._disk.inode_generation(path))
 
     def changed_ns(self, path: str) -> int:
-        """See `ports.Disk`."""
+        """A file's ctime."""
         return self._call(path, lambda: self._disk.changed_ns(path))
 
     def usage(self, path: str) -> tuple[int, int]:
-        """See `ports.Disk`."""
+        """The (total, usable) bytes of the volume that holds `path`."""
         return self._call(path, lambda: self._disk.usage(path))
 
     def free_inodes(self, path: str) -> int:
-        """See `ports.Disk`."""
+        """How many more files the volume can hold, or -1 if it has no limit."""
         return self._call(path, lambda: self._disk.free_inodes(path))
 
     def rename(self, source: str, target: str) -> None:
-        """See `ports.Disk`."""
+        """Rename atomically, replacing `target`."""
         self._call(source, lambda: self._disk.rename(source, target))
 
     def open(self, path: str, *, create: bool = False) -> File:
-        """See `ports.Disk`."""
+        """Open a file whose calls wait for missing resources too."""
         call = partial(self._disk.open, path, create=create)
         file = self._call(path, call) if create else self._read(path, call)
         return PatientFile(file, self._endure)
 
     def sync_dir(self, path: str) -> None:
-        """It opens the directory first. Only an error of that step is known to be harmless."""
+        """Sync a directory. Only a lack of descriptors is retried.
+
+        That error comes from opening the directory, so the sync itself has not been tried.
+        """
         self._call(path, lambda: self._disk.sync_dir(path), DESCRIPTORS)
 
     def sync_files(self, files: Sequence[File]) -> None:
-        """On Windows it may have to open a file again."""
+        """Sync files. Only a lack of descriptors is retried, as Windows may have to reopen one."""
         bare = [each.bare for each in cast("Sequence[PatientFile]", files)]
         self._call(files[0].path if files else "", lambda: self._disk.sync_files(bare), DESCRIPTORS)
 

@@ -14,7 +14,8 @@ from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.segment import UNKNOWN, Segment, whole
 
-#: The segments per job (three files each) and, roughly, per call.
+#: `AT_ONCE` limits the segments in one executor job, which opens three files for each. `IN_ALL`
+#: limits, roughly, the segments in one call of `learn_sizes`.
 AT_ONCE: Final = 256
 IN_ALL: Final = 4096
 
@@ -24,9 +25,9 @@ _Sizes = tuple[int, int, int]
 async def learn_sizes(
     logs: Sequence[Log], disk: Disk, executor: Executor, turn: Callable[[], Awaitable[None]]
 ) -> None:
-    """Learn the sizes of at most `IN_ALL` segments; what cannot be read stays unknown.
+    """Load the sizes of up to `IN_ALL` segments. Those that cannot be read stay unknown.
 
-    `turn` lets the loop do other things; it is awaited after every `AT_ONCE` logs or segments.
+    `turn` yields to the event loop, and is awaited after every `AT_ONCE` logs.
     """
     learned = 0
     for start in range(0, len(logs), AT_ONCE):
@@ -55,7 +56,10 @@ async def _learn(batch: Sequence[tuple[Log, Segment]], disk: Disk, executor: Exe
 
 
 def known_size(log: Log) -> int | None:
-    """Bytes of all segments, pending ones included; None while a size is unknown. No I/O."""
+    """The log's size including unwritten batches, or None while a segment's size is unknown.
+
+    It does no I/O.
+    """
     if any(segment.size == UNKNOWN for segment in log.segments):
         return None
     return log.size()

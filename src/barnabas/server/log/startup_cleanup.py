@@ -13,11 +13,18 @@ from barnabas.server.log.segment import Segment, listed, walk
 
 
 def remove_leftovers(disk: Disk, directory: str) -> list[str]:
-    """Finish or undo what was interrupted; the names that remain.
+    """Finish or undo interrupted operations, and return the file names that remain.
 
-    `.deleted` is removed. So is `.cleaned`: the cleaner had not finished. A `.swap` at or above the
-    smallest `.cleaned` is removed too (an interrupted split); any other `.swap` is complete,
-    replaces the segments that it covers, and gets its final name.
+    These files are removed:
+
+    - `.tmp` files, and indexes without a `.log` file.
+    - `.deleted` files, except for the manifest and KRaft snapshots.
+    - `.cleaned` files, because their compaction had not finished.
+    - `.swap` files at or above the lowest `.cleaned` offset. They are from an interrupted swap, or
+      an interrupted segment split by Kafka.
+
+    Any other `.swap` segment is complete. It replaces the segments that it covers, and gets its
+    final name.
     """
     present = disk.list_dir(directory)
     before = list(present)
@@ -32,7 +39,8 @@ def remove_leftovers(disk: Disk, directory: str) -> list[str]:
     ]
     drop += [name for name in swaps if _offset(name) >= lowest]
     drop += [name for name in present if name.endswith(names.TEMPORARY)]
-    # `.cleaned` last: as long as one is there the invalid `.swap` files are recognised.
+    # Remove the `.cleaned` files last. If this is interrupted, the next start needs one to
+    # recognise the invalid `.swap` files.
     for name in (*drop, *cleaned):
         disk.unlink(f"{directory}/{name}")
         present.remove(name)
@@ -48,7 +56,11 @@ def remove_leftovers(disk: Disk, directory: str) -> list[str]:
 def list_segments(
     directory: str, present: list[str]
 ) -> tuple[list[Segment], list[int], dict[int, set[str]]]:
-    """(segments, snapshot offsets, suffixes by base offset), each ascending."""
+    """Sort a directory's file names into segments and producer snapshots.
+
+    Returns the segments and the snapshots' offsets, both ascending, and the suffixes that exist for
+    each base offset.
+    """
     files: dict[int, set[str]] = {}
     snapshots = []
     for name in present:
@@ -73,9 +85,10 @@ def _offset(name: str) -> int:
 
 
 def _finish_swap(disk: Disk, directory: str, present: list[str], swaps: list[str]) -> list[str]:
-    """Remove what the `.swap` segments replace, then give them their names.
+    """Delete the segments that the `.swap` segments replace, then drop the `.swap` suffixes.
 
-    The removals are durable before the first rename: afterwards old and new files look alike.
+    The deletions are durable before the first rename, because afterwards old and new files cannot
+    be told apart.
     """
     logs = [name for name in swaps if name.endswith(names.LOG + names.SWAP)]
     if logs:
@@ -96,9 +109,12 @@ def _finish_swap(disk: Disk, directory: str, present: list[str], swaps: list[str
 
 
 def _swap_order(name: str) -> tuple[int, int]:
-    """Highest base first, so that a base that still has the suffix is below all that lost it: the
-    range it replaces cannot hold them. Within a base the log goes first: an index that keeps its
-    suffix a moment longer is simply renamed at the next start."""
+    """The sort key for renaming `.swap` files: the highest base offset first, and `.log` first.
+
+    After a crash, the segments that still have the suffix are then below all that were renamed. So
+    the range that they replace cannot include a renamed one. An index that is left with the suffix
+    only has to be renamed by the next start.
+    """
     return -_offset(name), int(not name.endswith(names.LOG + names.SWAP))
 
 
@@ -117,7 +133,7 @@ def _next_offset(disk: Disk, directory: str, name: str) -> int:
 
 
 def _drop_orphans(disk: Disk, directory: str, present: list[str]) -> list[str]:
-    """Index files without their log."""
+    """Delete index files that have no `.log` file, and return the remaining names."""
     kept = []
     known = set(present)
     for name in present:

@@ -1,7 +1,34 @@
-"""`Syncer`: makes the logs' own files durable, in rounds. Used on the event loop only.
+"""`Syncer`: syncs the logs' segment files, and advances their durable offsets.
 
-One round runs at a time and covers all that was stored until it began, by one `Disk.sync_files` for
-each directory. So syncs group by themselves: the slower the disk, the more appends share one.
+It is used on the event loop only. The syncs run on the executor in *rounds*. One round runs at a
+time, and covers everything that its logs had written to their segments when it began. It makes one
+`Disk.sync_files` call for each log directory. So syncs batch themselves: the slower the disk, the
+more appends share one.
+
+A log's state is in its `SyncState`:
+
+```
+state    fields      leaves the state when
+synced   none        the writer reports a write to a segment (`stored`)
+dirty    unsynced    a sync is needed (`want`)
+queued   queued      a round begins and includes the log (`start`)
+syncing  syncing     the round ends; its durable offset rises
+```
+
+A log can be written, and queued again, while it is syncing. A sync is needed in these cases:
+
+- Batches have bypassed the journal, and the log is in synced mode or has reached `flush.messages`
+  or `flush.ms`.
+- A segment was rolled. Its indexes and producer snapshot are then made durable too.
+- A caller waits for a flush, for example before a checkpoint or before a journal file is reused.
+
+Batches that went through the journal (`journal.py`) are made durable by the journal's sync, so
+writing them to a segment queues nothing. But `Log.durable_offset` must not pass a write that
+bypassed the journal and is still unsynced, since a power cut could leave a hole there.
+`SyncState.gaps` counts those writes, and the journal's progress counts only while it is 0.
+
+A failed sync is never retried, because the kernel may have dropped the pages. It takes the log
+directory offline.
 """
 
 from __future__ import annotations
@@ -22,9 +49,9 @@ from barnabas.server.log.files import FilePool
 from barnabas.server.log.rounds import SyncPlan, sync_round
 
 GENTLE_BYTES: Final = 256 << 10
-"""About so much is synced at a time while nobody waits for it. A log always goes whole."""
+"""Roughly how much `sync_all` syncs in one round while it is not urgent. A log is never split."""
 FILE_COST_BYTES: Final = 32 << 10
-"""What the sync of a file costs beyond its bytes, as bytes."""
+"""The fixed cost of syncing one file, expressed in bytes so that it counts in `GENTLE_BYTES`."""
 SLOW_NS: Final = 100_000_000
 
 OnFailure = Callable[[str, OSError], None]
@@ -32,7 +59,7 @@ T = TypeVar("T")
 
 
 class Syncer:
-    """`fail(directory, error)` takes a directory offline."""
+    """Syncs the logs of a node in rounds. It calls `fail(directory, error)` if a sync fails."""
 
     def __init__(self, pool: FilePool, executor: Executor, clock: Clock, fail: OnFailure) -> None:
         self._pool = pool
@@ -44,16 +71,16 @@ class Syncer:
         self.running = False
         #: The writes and syncs that are on an executor, oldest first.
         self.jobs: dict[object, None] = {}
-        #: Since the start, the journals' syncs included.
+        #: How many files have been synced since the start, including journal files.
         self.synced_files = 0
         self.times = Times()
         self.on_rolled: Callable[[Log, int], None] = lambda *_: None
-        """Called with a log whose closed segments became durable, and their size."""
+        """Called with a log whose closed segments have become durable, and their total size."""
         self.on_slow: Callable[[int], None] = lambda _: None
-        """Called with the milliseconds of a job that has taken more than `SLOW_NS`."""
+        """Called with the duration, in milliseconds, of a sync that took more than `SLOW_NS`."""
 
     def stored(self, log: Log, pieces: list[Pending]) -> None:
-        """The pieces are in the log's files: sync them, now or later, as configured."""
+        """Record that the writer has put `pieces` into the log's segments, and queue a sync if due."""
         state, config = log.sync, log.config
         for piece in pieces:
             state.new_names |= piece.new
@@ -64,7 +91,7 @@ class Syncer:
                 state.unsynced.append(piece.segment)
         if state.rolled or state.flushes:
             self.want(log)
-        if pieces[-1].fresh == b"":  # all of it has been through the journal
+        if pieces[-1].fresh == b"":  # all of these batches are already in the journal
             return
         state.gaps += 1
         if log.syncs or log.written_offset - log.durable_offset >= config.flush_messages:
@@ -73,10 +100,11 @@ class Syncer:
             state.timer = self._clock.call_later(config.flush_ms, partial(self._flush_due, log))
 
     def sync_all(self, ends: Ends, hurry: Callable[[], bool], done: Callable[[], None]) -> None:
-        """Call `done` when each log is synced up to its offset, which is stored, or is offline.
+        """Sync each log up to its offset in `ends`, and call `done` once all are synced or offline.
 
-        Nobody waits for these syncs, but producers wait for the journal's, which queue behind them at
-        the device. So a few logs are synced at a time, until `hurry()` says that somebody does wait.
+        The batches must already be in the segments. No producer waits for these syncs, but
+        producers do wait for the journal's syncs, which queue behind these at the device. So only a
+        few logs are synced at a time, until `hurry()` returns true.
         """
         left, waiting = list(ends.items()), 0
 
@@ -104,13 +132,13 @@ class Syncer:
         go_on()
 
     def want(self, log: Log) -> None:
-        """Put a log into the next round."""
+        """Queue a log for the next round."""
         if not log.sync.queued:
             log.sync.queued = True
             self._queue.append(log)
 
     def start(self) -> None:
-        """Begin a round, unless one is running: the next begins when that ends."""
+        """Begin a round. If one is running, the next begins by itself when that ends."""
         if self.running or not self._queue or not (plans := self._plans()):
             return
         self.running = True
@@ -120,7 +148,7 @@ class Syncer:
                 for path in plan.paths:
                     files[path] = self._pool.pin(path)
             except Exhausted:
-                continue  # the job opens the rest, and can wait for that
+                continue  # the job opens the rest, since it can wait for descriptors
             except OSError as error:
                 self.fail(plan.log.directory, error)
         left = [plan for plan in plans if plan.log.offline is None]
@@ -134,7 +162,7 @@ class Syncer:
         job: Callable[[], T],
         done: Callable[[T | None, BaseException | None], None],
     ) -> None:
-        """Run a job that syncs, and count it."""
+        """Run a job that syncs `nfiles` files, and record it in the metrics."""
         began_ns = self._clock.monotonic_ns()
 
         def ended(result: T | None, error: BaseException | None) -> None:
@@ -155,7 +183,7 @@ class Syncer:
             self.start()
 
     def _plans(self) -> list[SyncPlan]:
-        """Plans for the waiting logs, within the limit on open files."""
+        """Take logs from the queue and plan their syncs, up to the limit on open files."""
         plans: list[SyncPlan] = []
         nfiles = 0
         waiting, self._queue = self._queue, []
@@ -170,7 +198,7 @@ class Syncer:
                 plans.append(plan)
                 nfiles += len(plan.paths)
                 if log.sync.unsynced:
-                    self.want(log)  # the rest of it in a later round
+                    self.want(log)  # its remaining segments go into a later round
                 else:
                     plan.gaps = log.sync.gaps
         return plans
@@ -182,10 +210,13 @@ class Syncer:
         failed: dict[str, OSError] | None,
         error: BaseException | None,
     ) -> None:
-        """A round ended. No callback may begin the next before every log has its result."""
+        """Apply the results of a round, run the callbacks, and begin the next round.
+
+        `running` stays set until every log has its result, so no callback can begin a round early.
+        """
         self._pool.unpin(files)
         if error is not None:
-            raise error  # not an OSError: a bug of ours
+            raise error  # not an OSError, so this is a bug
         for directory, os_error in (failed or {}).items():
             self.fail(directory, os_error)
         for plan in plans:
@@ -206,10 +237,10 @@ class Syncer:
 
 
 def _plan(log: Log, max_files: int) -> SyncPlan:
-    """What must be synced for what is in the segments now; takes it out of the log's state.
+    """Plan the sync of a log's unsynced segments, and remove them from its `SyncState`.
 
-    With more than `max_files` files only the oldest segments, one at least: a log that rolled many
-    times while the disk was stalled must not hold all their files open at once.
+    If they have more than `max_files` files, only the oldest segments are taken, but at least one.
+    A log that rolled many times while the disk was stalled must not open all their files together.
     """
     state = log.sync
     state.unsynced_bytes = 0

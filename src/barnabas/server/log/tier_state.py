@@ -1,8 +1,10 @@
-"""`barnabas.tier`: what a replica knows of its records that are only in the object store.
+"""`barnabas.tier`: a replica's record of the part of its log that is only in the object store.
 
-The file has the log start and the leader epochs, which the local segments cannot tell any more. It is
-made durable before a segment of a tiered log is deleted. Its first line is a checksum of the rest; then
-come the version, the log start, and a line for each epoch with its first offset.
+The file holds the log start and the leader epochs, which the local segments no longer show. It is
+made durable before any segment of a tiered log is deleted.
+
+Its first line is a checksum of the rest. Then come the version, the log start, and a line for each
+epoch with its first offset.
 """
 
 from __future__ import annotations
@@ -22,14 +24,17 @@ VERSION: Final = 1
 
 
 class TierState(NamedTuple):
-    """The log start over both tiers, and (epoch, first offset) from there on."""
+    """The log start across both tiers, and the (epoch, first offset) pairs from there on."""
 
     start: int
     epochs: Sequence[tuple[int, int]]
 
 
 class RemotePart(NamedTuple):
-    """What a new replica takes from the store. `producers` is a snapshot at its first local offset."""
+    """What a new replica needs to know about the records that it leaves in the object store.
+
+    `producers` is an encoded producer snapshot at the replica's first local offset.
+    """
 
     state: TierState
     producers: bytes
@@ -61,7 +66,7 @@ def read_tier_state(disk: Disk, directory: str, fallback: TierState | None) -> T
 
 
 def attach_remote_part(log: Log, state: TierState) -> None:
-    """Extend a log that knows only its local segments back to the start in `state`."""
+    """Extend the log start and epochs of a locally opened log back to the start in `state`."""
     log.tiered_start = min(state.start, log.log_start_offset)
     epochs = LeaderEpochs()
     earlier = [entry for entry in state.epochs if entry[1] < log.log_start_offset]

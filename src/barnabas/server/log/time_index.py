@@ -1,8 +1,9 @@
-"""`.timeindex`: sparse map from timestamp to offset.
+"""The `.timeindex` file: a sparse map from timestamp to offset.
 
-An entry is (i64 largest timestamp so far, i32 last offset of the batch that holds it, relative
-to the base). One is added with an offset index entry when the timestamp grew, and one at roll and
-close. Kafka counts the file as full one entry early: the slot of the entry at the roll.
+An entry holds the largest timestamp so far (64 bits), and the last offset of the batch that has it,
+relative to the segment's base (32 bits). An entry is added together with an offset index entry, and
+when the segment is rolled or closed, but only if the largest timestamp has grown. As in Kafka, the
+index counts as full one entry early, to leave a slot for the entry at the roll.
 """
 
 from __future__ import annotations
@@ -37,8 +38,10 @@ def last(file: File, nbytes: int, base: int, pread: Pread) -> tuple[int, int]:
 
 
 def valid_prefix(data: bytes, limit: int) -> int:
-    """Bytes of `data` that can be a time index: timestamps grow, offsets do not fall nor pass
-    `limit` (relative)."""
+    """How many leading bytes of `data` are plausible time index entries.
+
+    Timestamps must increase. Relative offsets must not decrease, or exceed `limit`.
+    """
     end, timestamp, offset = 0, -1, -1
     for when, relative in ENTRY.iter_unpack(data[: len(data) // WIDTH * WIDTH]):
         if when <= timestamp or relative < offset or relative > limit:

@@ -1,4 +1,4 @@
-"""Offsets by time. For ListOffsets; reads on the executor."""
+"""Finds offsets by timestamp, for ListOffsets. The searches run on the executor."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from barnabas.server.log.scan import MAGIC_AT
 from barnabas.server.log.segment import UNKNOWN, Place, Segment, walk
 
 MAX_INFLATED: Final = 128 << 20
-"""Of one batch, when its records are looked at; beyond it counts as broken."""
+"""The limit on the decompressed size of a searched batch. A larger batch counts as unreadable."""
 
 
 class TimestampOffset(NamedTuple):
-    """A record found by time; `leader_epoch` -1 if its batch has none."""
+    """A record that a search found. `leader_epoch` is -1 if its batch has none."""
 
     timestamp: int
     offset: int
@@ -34,7 +34,7 @@ Search = Callable[[], TimestampOffset | None]
 async def run_search(
     log: Log, executor: Executor, make: Callable[[], Search]
 ) -> TimestampOffset | None:
-    """Make a search and run it; once more when compaction replaced segments meanwhile.
+    """Run the search that `make` builds. Repeat it if segments were replaced meanwhile.
 
     Raises `OSError`.
     """
@@ -51,10 +51,11 @@ async def run_search(
 
 
 def by_timestamp(log: Log, timestamp: int) -> Search:
-    """A job that finds the first record at or above the log start with `timestamp` or later.
+    """Build a search for the first record whose timestamp is `timestamp` or later.
 
-    `None` when there is none. Call this on the event loop, the job on the executor. The job may
-    raise `OSError`; segments that retention removes meanwhile are passed over.
+    Call this on the event loop, and run the search on the executor. The search ignores records
+    below the log start, and skips segments that retention removes meanwhile. It returns None if no
+    record matches, and may raise `OSError`.
     """
     views = _views(log)
     disk, start = log.disk, log.log_start_offset
@@ -70,7 +71,7 @@ def by_timestamp(log: Log, timestamp: int) -> Search:
 
 
 def by_max_timestamp(log: Log) -> Search:
-    """The same for the first record with the largest timestamp of the log (-3, KIP-734)."""
+    """Like `by_timestamp`, for the first record with the log's largest timestamp (-3, KIP-734)."""
     views = _views(log)
     disk = log.disk
 
@@ -107,7 +108,7 @@ class _View:
     def __init__(self, segment: Segment) -> None:
         self.path = segment.path
         self.mark = segment.mark
-        #: The written batches behind the end of its file.
+        #: The batches of this segment that are in the journal, but not in its file yet.
         self.unstored = b""
         self.base = segment.base_offset
         self.size = segment.size
@@ -116,7 +117,7 @@ class _View:
         self.max_timestamp = segment.max_timestamp
 
     def largest(self, disk: Disk) -> int:
-        """Largest timestamp; a segment no longer written to ends its time index with it."""
+        """The segment's largest timestamp. For a closed segment, the last time index entry has it."""
         if self.max_timestamp == UNKNOWN:
             self.max_timestamp = -1
             for file in _opened(disk, self.path + names.TIME_INDEX + self.mark):
@@ -155,7 +156,7 @@ class _View:
         return None
 
     def _position(self, disk: Disk, timestamp: int, start: int) -> int:
-        """A position before which nothing qualifies."""
+        """The file position at which to begin the search, according to the indexes."""
         offset = self.base
         for file in _opened(disk, self.path + names.TIME_INDEX + self.mark):
             nbytes = file.size() // 12 * 12 if self.time_bytes == UNKNOWN else self.time_bytes
@@ -168,7 +169,7 @@ class _View:
 
 
 def _opened(disk: Disk, path: str) -> Iterator[File]:
-    """The file, closed afterwards; nothing when it was removed."""
+    """Yield the open file once, and close it afterwards. Yields nothing if it was removed."""
     try:
         file = disk.open(path)
     except FileNotFoundError:

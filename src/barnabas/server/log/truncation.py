@@ -1,6 +1,6 @@
-"""Cutting off the end of a log: a follower that diverged, a snapshot that replaces everything.
+"""Removes the end of a log when a follower has diverged, or all of it when the log starts over.
 
-Both block and need a log without writes, which `LogManager.truncate` ensures.
+The functions block, and nothing may write to the log meanwhile. `LogManager.truncate` ensures that.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from barnabas.server.log.tier_state import RemotePart, attach_remote_part, write
 
 
 def truncate_to(log: Log, offset: int, expiration_ms: int = DAY_MS) -> None:
-    """Remove everything at or above `offset` (a whole batch when it lies within one).
+    """Remove all records at or above `offset`. A batch that contains it is removed whole.
 
-    Durable when it returns: if the cut were lost, bytes appended at the same place and a remainder
-    of the old ones could together look like a log. The caller has lowered the recovery point on
-    disk before. Raises `OSError`.
+    The truncation is durable when this returns. Otherwise, after a crash, newly appended bytes and
+    a remainder of the old ones could together look like a valid log. The caller must first lower
+    the checkpointed recovery point. Raises `OSError`.
     """
     if offset >= log.end_offset:
         return
@@ -64,7 +64,10 @@ def truncate_to(log: Log, offset: int, expiration_ms: int = DAY_MS) -> None:
 
 
 def end_below(log: Log, offset: int) -> int:
-    """Where the log will end once it is cut at `offset`: batches go as a whole. Blocks."""
+    """The end offset that the log will have after truncation at `offset`. Blocks.
+
+    It is lower than `offset` if that lies within a batch, because batches are removed whole.
+    """
     if offset <= log.bases[0]:
         return offset
     segment = log.segments[log.segment_index(offset - 1)]
@@ -88,8 +91,9 @@ def end_below(log: Log, offset: int) -> int:
 def restart_at(log: Log, offset: int, remote: RemotePart | None = None) -> None:
     """Replace the whole log by an empty one that starts at `offset`. Raises `OSError`.
 
-    With `remote` the offsets below are in the object store. That is durable before the new segment is,
-    or a crash would leave a log that takes them for deleted.
+    With `remote`, the earlier offsets are in the object store. That fact is made durable before the
+    new segment is created. Otherwise a crash would leave a log that treats those offsets as
+    deleted.
     """
     disk = log.disk
     discard_manifest(disk, log.path)
@@ -145,7 +149,7 @@ def _store_epochs(log: Log) -> None:
 
 
 def _cut(disk: Disk, segment: Segment, offset: int) -> tuple[int, tuple[int, int, int, int]]:
-    """Cut one segment; (log end offset, arguments of `Log.start`)."""
+    """Truncate one segment and its indexes. Returns the log end, and arguments for `Log.start`."""
     pool = FilePool(disk, 4)
     base = segment.base_offset
     try:
@@ -158,7 +162,7 @@ def _cut(disk: Disk, segment: Segment, offset: int) -> tuple[int, tuple[int, int
         log.truncate(position)
         log.sync()
         segment.size, segment.listed_size, segment.fingerprint = position, 0, 0
-        # Entries carry last offsets, so those of the batches that stay are below `offset`.
+        # An entry holds its batch's last offset, so the entries to keep are those below `offset`.
         segment.offset_bytes = _entries_below(index.pread(segment.offset_bytes, 0), offset - base)
         index.truncate(segment.offset_bytes)
         stamps = times.pread(segment.time_bytes, 0)

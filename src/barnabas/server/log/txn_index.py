@@ -20,7 +20,7 @@ class AbortedTxn(NamedTuple):
     last_stable_offset: int
 
     def encode(self) -> bytes:
-        """The 34 bytes of the file."""
+        """Encode the transaction as a 34-byte index entry."""
         return ENTRY.pack(VERSION, *self)
 
 
@@ -33,7 +33,10 @@ def decode(data: bytes) -> Iterator[AbortedTxn]:
 
 
 def sane(data: bytes, base: int) -> bool:
-    """Kafka's check at load: whole entries, known version, none ends before the segment."""
+    """Whether an index passes the check that Kafka makes when it loads a segment.
+
+    Its entries must be complete and of the known version, and none may end before `base`.
+    """
     if len(data) % WIDTH:
         return False
     try:
@@ -59,9 +62,10 @@ def believable(data: bytes, base: int) -> list[AbortedTxn]:
 
 
 def collect(data: bytes, start: int, upper: int) -> tuple[list[AbortedTxn], bool]:
-    """Aborted transactions that overlap [start, upper), and whether the search is complete.
+    """The aborted transactions that overlap [start, upper), and whether the search is complete.
 
-    It is complete once an entry says that everything below `upper` was stable before it.
+    It is complete at an entry whose last stable offset has reached `upper`. No later entry can then
+    begin below `upper`, so later segments need not be searched.
     """
     found = []
     for txn in decode(data):

@@ -1,4 +1,4 @@
-"""What a log directory holds and what its volume has left. Blocks; touches no open file."""
+"""Measures the disk usage of a log directory. It blocks, and uses none of the pool's open files."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ class DirectoryUsage(NamedTuple):
 
 
 def measure(disk: Disk, path: str, partitions: Mapping[TopicPartition, str]) -> DirectoryUsage:
-    """The usage of log directory `path`; `partitions` says which to measure, and where they are.
+    """Measure the log directory `path`, and the given partitions, which map to their paths.
 
-    One that is deleted meanwhile is left out. Raises `OSError`.
+    A partition that is deleted meanwhile is left out. Raises `OSError`.
     """
     total, usable = disk.usage(path)
     sizes = {}

@@ -1,6 +1,6 @@
-"""How much of the loop's time a connection takes, for `request_percentage`. 100 % is the whole loop.
+"""Measures how much of the event loop's time a connection takes, for `request_percentage`.
 
-Connections have a meter only while such a quota exists.
+100 % is all of the event loop's time. Connections have a meter only while such a quota exists.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ NS_PER_PERCENT_SECOND: Final = 10_000_000
 
 
 class Meter:
-    """Adds up the time between `begin` and `end`; pairs may lie within each other."""
+    """Adds up the time between `begin` and `end`. Nested pairs are counted only once."""
 
     __slots__ = ("_depth", "_now", "_since", "_spent")
 
@@ -25,7 +25,7 @@ class Meter:
         self._spent = 0
 
     def begin(self) -> None:
-        """The loop works for the connection from now on."""
+        """Start charging the event loop's time to the connection."""
         if not self._depth:
             self._since = self._now()
         self._depth += 1
@@ -38,11 +38,11 @@ class Meter:
 
     @property
     def runs(self) -> bool:
-        """Whether what the loop does now is charged to the connection."""
+        """Whether the event loop's time is being charged to the connection right now."""
         return self._depth > 0
 
     def take(self) -> float:
-        """What was added since the last call, in percent of a second."""
+        """Return the time charged since the last call, in percent of a second, and reset it."""
         spent = self._spent
         if self._depth:
             now = self._now()
@@ -52,7 +52,7 @@ class Meter:
         return spent / NS_PER_PERCENT_SECOND
 
     def run(self, work: Callable[[], None]) -> None:
-        """Do and time a callback."""
+        """Run a callback, and charge its time."""
         self.begin()
         try:
             work()
@@ -61,7 +61,7 @@ class Meter:
 
 
 class Longest(Meter):
-    """Keeps the longest time between `begin` and `end` (ns)."""
+    """A meter that also records the longest time between a `begin` and its `end`, in nanoseconds."""
 
     __slots__ = ("longest_ns",)
 
@@ -77,14 +77,14 @@ class Longest(Meter):
 
 
 class Metered(Coroutine[Any, Any, T]):
-    """A coroutine whose steps are timed."""
+    """Wraps a coroutine, and charges the time of each of its steps to a meter."""
 
     def __init__(self, inner: Coroutine[Any, Any, T], meter: Meter) -> None:
         self._inner = inner
         self._meter = meter
 
     def send(self, value: Any) -> Any:
-        """One step."""
+        """Resume the coroutine, and charge the time until it next suspends."""
         self._meter.begin()
         try:
             return self._inner.send(value)
@@ -92,7 +92,7 @@ class Metered(Coroutine[Any, Any, T]):
             self._meter.end()
 
     def throw(self, *error: Any) -> Any:
-        """One step, into which an error is thrown."""
+        """Like `send`, but raise an error inside the coroutine."""
         self._meter.begin()
         try:
             return self._inner.throw(*error)
@@ -100,7 +100,7 @@ class Metered(Coroutine[Any, Any, T]):
             self._meter.end()
 
     def close(self) -> None:
-        """End it."""
+        """Close the wrapped coroutine."""
         self._inner.close()
 
     def __await__(self) -> Generator[Any, Any, T]:

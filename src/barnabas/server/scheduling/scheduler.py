@@ -1,14 +1,36 @@
 """The scheduler: decides which work gets the event loop next.
 
-Each iteration of the loop serves, in this order:
+A node has one event loop, so a large request that ran to its end would delay every small one. Work
+therefore reaches the event loop in one of three ways:
 
-1. The event path (`soon`): appends, writes and the fetches that they complete. An event needs three
-   iterations, and all other work in them adds to its latency.
+- `soon` is for the *event path*: appends, writes, and the fetches that they complete. These
+  callbacks run in the next iteration, and the scheduler never delays them.
+- `defer` is for short client callbacks that can wait, such as sending a large response. They run in
+  order, a few in each iteration.
+- `job` is for long work, which runs in *time slices*. Its task awaits `next_slice`, works until
+  `expired`, and then awaits the next slice. Nothing is preempted.
+
+Each iteration of the event loop serves, in this order:
+
+1. The event path.
 2. One time slice for controller traffic and one for replica traffic. These never yield to clients.
-3. Client work that can wait: a few deferred callbacks (`defer`), then one time slice. It yields up
-   to three iterations in a row to the event path.
+3. Client and background work: a few deferred callbacks, then one time slice.
 
-Long work therefore delays a small request by about one slice, however many clients send it.
+A produced record needs three iterations on the event path, and all other work in those iterations
+adds to its latency. So step 3 is skipped if `soon` was called since the last iteration. It is
+skipped at most `MAX_YIELDS` times in a row, so that a steady stream of records cannot starve it.
+
+The time slice of step 3 goes to the highest priority that has a job waiting: `AWAITED`, then
+`CLIENT`, then `BACKGROUND`. Within a priority the oldest job wins, so jobs finish one after another
+instead of all holding memory at the same time. Every `AGING`th slice ignores priorities, so that
+background jobs do not starve.
+
+A slice lasts `SLICE_NS`. While the event loop has other work, the slices of step 3 shrink to
+`BUSY_SLICE_NS`. Long work therefore delays a small request by about one slice, however many clients
+send such work.
+
+The scheduler is idle until work is queued. It then runs `_iterate` once in each iteration, with
+`_running` set, until no deferred callback or job is left.
 """
 
 from __future__ import annotations
@@ -32,22 +54,27 @@ AWAITED: Final = 2
 CLIENT: Final = 3
 BACKGROUND: Final = 4
 
-#: Iterations in a row that client work yields to the event path: as many as one event needs.
+#: How many iterations in a row client work may be skipped for the event path. A produced record
+#: needs this many.
 MAX_YIELDS: Final = 3
-#: Deferred callbacks run for this long in one iteration, or for a quarter of the time that the
-#: loop spent on other work if that is more. At least one runs, and at most `MAX_DEFERRED`.
+#: Deferred callbacks may run for this long in one iteration, or for a quarter of the time that the
+#: event loop has just spent on other work, if that is more. At least one runs, and at most
+#: `MAX_DEFERRED`.
 DEFERRED_NS: Final = 200_000
 MAX_DEFERRED: Final = 8
 
-#: A time slice between nodes, or while the loop has nothing else to do; and one while it has.
+#: The length of a time slice. While the event loop is busy, client and background jobs get the
+#: shorter `BUSY_SLICE_NS`.
 SLICE_NS: Final = 1_000_000
 BUSY_SLICE_NS: Final = 100_000
-#: The loop counts as busy for `BUSY_FOR_NS` after other work took more than `BUSY_GAP_NS` at once.
+#: The event loop counts as busy for `BUSY_FOR_NS` after other work has taken more than
+#: `BUSY_GAP_NS` between two slices.
 BUSY_GAP_NS: Final = 60_000
 BUSY_FOR_NS: Final = 20_000_000
-#: A slice also ends after this many checks, because the simulator's clock stands still.
+#: A slice also ends after this many calls of `expired`, because the simulator's clock does not
+#: advance while code runs.
 MAX_CHECKS: Final = 20
-#: Every nth client slice goes to the oldest job whatever its priority, so that none starves.
+#: One client slice in this many goes to the oldest job whatever its priority, so that none starves.
 AGING: Final = 8
 
 
@@ -60,12 +87,12 @@ class Scheduler:
         self._deferred: deque[Callable[[], None]] = deque()
         self._waiting: dict[SlicedJob, asyncio.Future[None]] = {}
         self._running = False
-        #: Calls of `soon`, and how many of them client work has yielded to.
+        #: The number of calls of `soon`, now and at the end of the scheduler's last iteration.
         self._events = self._events_seen = 0
         self._yields = 0
         self._worked_ns = self._busy_until_ns = 0
         self._jobs = 0
-        #: Time slices given to client and background jobs.
+        #: How many time slices client and background jobs have been given.
         self.slices = 0
 
     def soon(self, work: Callable[[], None]) -> None:
@@ -74,12 +101,15 @@ class Scheduler:
         self._call_soon(work)
 
     def defer(self, work: Callable[[], None]) -> None:
-        """Run a client's callback in one of the next iterations, in the order of these calls."""
+        """Queue a client's callback for one of the next iterations. Callbacks run in order."""
         self._deferred.append(work)
         self._start()
 
     def try_acquire(self) -> bool:
-        """Whether deferrable work may run right now. True once in an iteration, if nothing waits."""
+        """Whether the caller may do deferrable work right now, instead of calling `defer`.
+
+        It returns True at most once in an iteration, and only if no other work is waiting.
+        """
         if self._running or self._events != self._events_seen:
             return False
         self._start()
@@ -91,7 +121,7 @@ class Scheduler:
         return SlicedJob(self, self._jobs, priority, awaited)
 
     async def next_slice(self, job: SlicedJob) -> int:
-        """Wait for the job's next slice; returns when it ends (monotonic ns)."""
+        """Wait for the job's next slice. Returns the time at which that slice ends (monotonic ns)."""
         self._worked_ns = self.now_ns()
         granted = self._waiting[job] = asyncio.get_running_loop().create_future()
         self._start()
@@ -125,7 +155,8 @@ class Scheduler:
             if self._waiting:
                 granted |= self._grant_to_client()
         self._events_seen = self._events
-        # Queued behind the tasks just woken, so that a job asks again before the next choice.
+        # The next `_iterate` is queued behind the tasks that were just woken. So a job can request
+        # another slice before the next choice is made.
         self._running = granted or bool(self._deferred or self._waiting)
         if self._running:
             self._call_soon(self._iterate)
@@ -155,11 +186,15 @@ class Scheduler:
         return self._grant(jobs)
 
     def _grant(self, jobs: list[SlicedJob]) -> bool:
-        """Wake the oldest job. It ends before the next begins, which bounds their memory."""
+        """Give a slice to the oldest of `jobs`. Returns False if there is none.
+
+        Always choosing the oldest lets one job finish before the next continues, which bounds the
+        memory that they hold.
+        """
         if not jobs:
             return False
         granted = self._waiting.pop(min(jobs, key=_number))
-        if not granted.done():  # else its task was cancelled
+        if not granted.done():  # it is done already if its task was cancelled
             granted.set_result(None)
         return True
 
@@ -179,7 +214,7 @@ class SlicedJob:
         self._end_ns = self._checks = 0
 
     def current_priority(self) -> int:
-        """Its priority, raised while a request waits for it."""
+        """The job's priority, which is `AWAITED` while a request waits for the job."""
         return AWAITED if self._awaited is not None and self._awaited() else self.priority
 
     async def next_slice(self) -> None:

@@ -16,7 +16,7 @@ class Signal:
         self._waiters: dict[asyncio.Event, None] = {}
 
     def fire(self) -> None:
-        """Wake those that wait now."""
+        """Wake the tasks that are waiting now. A task that starts waiting later is not woken."""
         for waiter in self._waiters:
             waiter.set()
 
@@ -33,7 +33,7 @@ class Signal:
                 timer.cancel()
 
     async def until(self, holds: Callable[[], bool], timeout_ms: int) -> bool:
-        """Check `holds` at each `fire`; whether it held within `timeout_ms`."""
+        """Wait until `holds()` is true, checking at each `fire`. Returns False after `timeout_ms`."""
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         while not holds():
             left_ms = deadline_ms - self._clock.monotonic_ms()

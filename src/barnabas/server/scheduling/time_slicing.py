@@ -1,6 +1,8 @@
-"""Loops over large requests and responses that give the event loop back between time slices.
+"""Loops for handlers of large requests, which yield to the event loop between time slices.
 
-These are helpers for handlers. The scheduler decides the order and length of slices.
+The scheduler (`scheduler.py`) decides the order and the length of the slices. While sliced work
+runs, the garbage collector is slowed down (`Machine.relax_gc`), because scanning the many
+short-lived objects would block the event loop.
 """
 
 from __future__ import annotations
@@ -33,9 +35,9 @@ LARGE_BYTES: Final = 4096
 #: The garbage collector goes back to its usual pace this long after the last large request.
 CALM_MS: Final = 1_000
 
-#: Elements between two clock checks, for elements that take a few microseconds each.
+#: How many elements are handled between two clock checks, if each takes a few microseconds.
 SOME: Final = 16
-#: List elements copied between two clock checks: ten microseconds.
+#: How many list elements are copied between two clock checks. That takes ten microseconds.
 PIECE: Final = 500
 
 K = TypeVar("K", bound=Hashable)
@@ -56,13 +58,15 @@ class TimeSlicer:
         self._slices_seen = 0
         #: Traffic classes of the tasks that serve other nodes. All other tasks count as CLIENT.
         self.priorities: dict[object, int] = {}
-        #: By task.
+        #: The callbacks that `watched` has registered, by task.
         self._watchers: dict[object, Callable[[int], None]] = {}
 
     @contextmanager
     def watched(self, count: Callable[[int], None]) -> Iterator[None]:
-        """Call `count`, which may raise, with the number of elements before each loop of this
-        task."""
+        """Within this context, call `count` before each sliced loop of the current task.
+
+        It receives the number of elements, and may raise to stop the loop from starting.
+        """
         task = current_task()
         self._watchers[task] = count
         try:
@@ -76,7 +80,10 @@ class TimeSlicer:
             count(elements)
 
     async def run(self, work: Generator[None, None, T]) -> T:
-        """Go through a generator that pauses after every `SLICE` elements; returns its value."""
+        """Run a generator to its end in time slices, and return its return value.
+
+        The generator should yield after every `SLICE` elements.
+        """
         job = self._begin()
         while True:
             await job.next_slice()
@@ -89,8 +96,10 @@ class TimeSlicer:
                 return value
 
     async def each(self, items: Iterable[T], *, at_once: int = SOME) -> AsyncIterator[T]:
-        """Yield the items, giving up the loop between slices. The clock is checked after every
-        `at_once` items."""
+        """Iterate over `items`, yielding to the event loop between time slices.
+
+        The clock is checked after every `at_once` items.
+        """
         if isinstance(items, Sized):
             self.expect(len(items))
         job = None
@@ -104,7 +113,7 @@ class TimeSlicer:
             yield item
 
     async def map(self, work: Callable[[T], R], items: Collection[T]) -> list[R]:
-        """What `work` makes of each item; a long list is done in slices."""
+        """Apply `work` to each item, and return the results. A long list is done in time slices."""
         self.expect(len(items))
         rest = iter(items)
         made = [work(item) for item in islice(rest, SLICE)]
@@ -127,14 +136,14 @@ class TimeSlicer:
         return passed, others
 
     async def join(self, lists: Iterable[list[T]]) -> list[T]:
-        """Short lists as one."""
+        """Concatenate short lists, in time slices."""
         joined: list[T] = []
         async for some in self.each(lists, at_once=1):
             joined += some
         return joined
 
     async def sorted(self, items: Sequence[str]) -> list[str]:
-        """As `sorted`."""
+        """Like the built-in `sorted`, but in time slices."""
         self.expect(len(items))
         runs = [sorted(some) async for some in self.each(pieces(items), at_once=1)]
         return [item async for item in self.each(merge(*runs))]
@@ -168,5 +177,5 @@ class TimeSlicer:
 
 
 def pieces(items: Sequence[T]) -> Iterator[Sequence[T]]:
-    """The items in pieces of `PIECE`."""
+    """Split `items` into consecutive parts of at most `PIECE` elements."""
     return (items[at : at + PIECE] for at in range(0, len(items), PIECE))

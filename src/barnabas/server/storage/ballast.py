@@ -1,9 +1,11 @@
-"""`Ballast`: space and inodes that a node holds back for when its volume has none.
+"""`Ballast`: files that hold back disk space and inodes, for a node to free in an emergency.
 
-A node cannot keep others from filling a volume, and it does not see a quota coming. Either way it needs a
-little to start and to delete topics. So it deletes its ballast at each start, when the reserve is half
-used, and when a write finds no space. After such a write producers are refused until the ballast fits
-again twice, or they would use up that space too.
+A node cannot keep other programs from filling its volume, and cannot see how close it is to a disk
+quota. Even then it needs a little space to start and to delete topics. So it deletes its ballast at
+each start, when half of the volume's reserve is used, and when a write finds no space.
+
+After such a write, producers are refused until there is space for twice the ballast. Otherwise they
+would use up the freed space too.
 """
 
 from __future__ import annotations
@@ -20,15 +22,17 @@ from barnabas.server.log.shortage import QUOTA
 BALLAST: Final = "barnabas.ballast"
 MAX_BYTES: Final = 16 << 20
 MIN_BYTES: Final = 64 << 10
-#: Empty files, made when the volume has fewer than `INODES_BELOW` free inodes.
+#: The number of empty files that hold back inodes. They are created only when the volume has fewer
+#: than `INODES_BELOW` free inodes.
 SPARE_FILES: Final = 16
 INODES_BELOW: Final = 10_000
 
 
 class Ballast:
-    """Of one locked directory. Its methods block, and one runs at a time.
+    """The ballast of one locked log directory. Its methods block, and must not run concurrently.
 
-    `disk` must not wait for resources. `lacks` is set from a failed write until the ballast is back.
+    `disk` must fail instead of waiting for resources. `lacks` names the missing resource from a
+    failed write until the ballast has been created again, and is otherwise empty.
     """
 
     def __init__(self, disk: Disk, directory: str) -> None:
@@ -36,13 +40,13 @@ class Ballast:
         self._path = f"{directory}/{BALLAST}"
         self._spares = [f"{self._path}.{number}" for number in range(SPARE_FILES)]
         self._present = self._has_spares = False
-        #: The size that it last had, or 0.
+        #: The size that the ballast file last had, or 0.
         self._size = 0
         self._max_bytes = MAX_BYTES
         self.lacks = ""
 
     def drop_at_start(self) -> None:
-        """Delete what an earlier process has left."""
+        """Delete the ballast that the previous run left."""
         with suppress(OSError):  # a write will report the error
             if self._disk.exists(self._path):
                 self._size = self._disk.file_size(self._path)
@@ -51,16 +55,17 @@ class Ballast:
                 self._drop_spares()
 
     def strain(self, resource: str) -> None:
-        """A write has found no space. Raises `OSError`."""
+        """Delete the ballast, because a write has failed for lack of `resource`. Raises `OSError`."""
         self.lacks = resource
         self._drop()
         if self._has_spares:
             self._drop_spares()
 
     def adjust(self, usable: int, reserve: int, inodes: int, *, wanted: bool) -> bool:
-        """Make or delete it; true if the free space has changed. Raises `OSError`.
+        """Create or delete the ballast to suit the free space. Raises `OSError`.
 
-        `wanted`: the volume is small, or the node has written enough to meet a quota.
+        Returns True if the free space may have changed. `wanted` is true if the volume has little
+        space left, or if the node has written enough that it might reach a quota.
         """
         if self._has_spares and 0 <= inodes < INODE_RESERVE // 2:
             self._drop_spares()
@@ -79,7 +84,7 @@ class Ballast:
         return True
 
     def _make(self, size: int) -> None:
-        # A file system with compression stores zeros in no space.
+        # Write pseudo-random bytes, because zeros take no space on a compressing file system.
         block = shake_128(BALLAST.encode()).digest(min(size, 1 << 20))
         try:
             with closing(self._disk.open(self._path, create=True)) as file:

@@ -1,8 +1,11 @@
-"""`ClockWatch`: feeds a node's `CheckedClock` with other brokers' times and with its last run's.
+"""`ClockWatch`: gives a node's `CheckedClock` the other brokers' times, and that of its last run.
 
-Brokers send their time in a private tag of ApiVersions. Apache Kafka's don't, and are ignored. The
-modification time of a directory's lock file records when the node last ran, and that of an empty file
-beside it the time that the clock has jumped to, while it is in doubt.
+Brokers send their time in a private tag of ApiVersions. Apache Kafka's brokers don't, and are
+ignored.
+
+Two times survive a restart, as modification times of files in each log directory. The lock file's
+is when the node last ran. That of the empty file `barnabas.clock-jump` is the time to which the
+clock jumped, for as long as that jump is not accepted.
 """
 
 from __future__ import annotations
@@ -31,22 +34,23 @@ if TYPE_CHECKING:
     from barnabas.server.log.directory import LogDirectory
 
 INTERVAL_MS: Final = 10_000
-#: While clocks disagree: machines that wake together set theirs one after the other.
+#: The polling interval while clocks disagree. Machines that wake from sleep together correct their
+#: clocks one after the other, so the disagreement may be brief.
 SKEW_INTERVAL_MS: Final = 1_000
-#: A reading that took longer may be off by as much, and is dropped.
+#: A reading that takes longer than this is dropped, because it could be off by as much.
 TIMEOUT_MS: Final = 2_000
-#: Other brokers that are asked: with this one, two wrong clocks are outvoted.
+#: How many other brokers are polled. With this one that makes five, which outvote two wrong clocks.
 PEERS: Final = 4
 MARK_INTERVAL_MS: Final = 600_000
 
 
 def clock_tag(clock: CheckedClock) -> bytes:
-    """This node's answer to the tag `CLOCK`."""
+    """Encode this node's clock reading as the `CLOCK` tag of an ApiVersions response."""
     return encode_tag(CLOCK, CLOCK_READING.pack(*clock.read()))
 
 
 def recall_last_run(clock: CheckedClock, directories: Sequence[LogDirectory]) -> None:
-    """Tell the clock when the node last ran. Blocks."""
+    """Report to the clock when the node last ran, and any jump it had not accepted. Blocks."""
     if (used_ms := _modified_ms(directories, names.LOCK)) is not None:
         clock.last_used(used_ms, _modified_ms(directories, names.CLOCK_JUMP))
 
@@ -60,7 +64,7 @@ def _modified_ms(directories: Sequence[LogDirectory], name: str) -> int | None:
 
 
 class ClockWatch:
-    """Runs as a task of a registered broker."""
+    """Polls other brokers' clocks, and records the time on disk. A registered broker runs it."""
 
     def __init__(
         self,
@@ -94,7 +98,7 @@ class ClockWatch:
             await self._jumps.wait(SKEW_INTERVAL_MS if self._clock.skew_ms else INTERVAL_MS)
 
     def _peers(self) -> list[int]:
-        """The brokers that follow this one by id, in a ring."""
+        """The brokers to poll: the next `PEERS` ids after this node's, wrapping around."""
         own = self._node.node_id
         others = (each for each in self._node.image.cluster.brokers if each != own)
         return sorted(others, key=lambda each: (each < own, each))[:PEERS]
@@ -114,7 +118,7 @@ class ClockWatch:
     def _mark(self, now_ms: int, doubted_ms: int | None) -> None:
         for home in self._homes:
             if home.offline is None:
-                with suppress(OSError):  # a write will meet the error, and report it
+                with suppress(OSError):  # a disk failure is reported by the next write
                     home.disk.set_modified_ms(f"{home.path}/{names.LOCK}", now_ms)
                     path = f"{home.path}/{names.CLOCK_JUMP}"
                     if doubted_ms is not None:

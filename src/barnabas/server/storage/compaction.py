@@ -27,7 +27,10 @@ def make_cleaner(
     spawn: Callable[[Coroutine[Any, Any, None]], None],
     max_map_bytes: int,
 ) -> LogCleaner:
-    """A cleaner that rereads the configs on every pass. `max_map_bytes` lowers a default size."""
+    """Build a cleaner that rereads the configs on every pass.
+
+    `max_map_bytes` caps `log.cleaner.dedupe.buffer.size`, unless that config is set explicitly.
+    """
 
     async def opened(topic: str, index: int, then: Callable[[], None]) -> None:
         await open_partition(topic, index)
@@ -48,7 +51,7 @@ def make_cleaner(
 
 
 def cleaner_settings(config: BrokerConfig, max_map_bytes: int = 2**63) -> CleanerSettings:
-    """What `log.cleaner.*` says."""
+    """The cleaner's settings, from the `log.cleaner.*` configs."""
     map_bytes = config.get_int(name := "log.cleaner.dedupe.buffer.size")
     return CleanerSettings(
         threads=config.get_int("log.cleaner.threads"),
@@ -63,7 +66,10 @@ def cleaner_settings(config: BrokerConfig, max_map_bytes: int = 2**63) -> Cleane
 def follow_configs(
     cleaner: LogCleaner, _old: MetadataImage, _new: MetadataImage, delta: MetadataDelta
 ) -> None:
-    """A publisher that comes after `ReplicaManager`, which reads the configs."""
+    """Notify the cleaner when a metadata update changes broker configs.
+
+    Subscribe this after `ReplicaManager`, which loads the configs that the cleaner reads.
+    """
     if delta.configs is not None and any(kind == BROKER for kind, _ in delta.configs.changed):
         cleaner.reconfigured()
 

@@ -1,4 +1,4 @@
-"""The log directories of a node at its start: locked, formatted when empty, checked when not."""
+"""Opens a node's log directories at startup: locks them, formats empty ones, checks the rest."""
 
 from __future__ import annotations
 
@@ -26,19 +26,22 @@ from barnabas.wire.message import Message
 
 BOOTSTRAP_CHECKPOINT: Final = "bootstrap.checkpoint"
 METADATA_DIRECTORY: Final = "__cluster_metadata-0"
-#: In each log directory of a broker whose metadata is in ZooKeeper.
+#: A file that marks each log directory of a broker whose metadata is in ZooKeeper.
 ZOOKEEPER_MARKER: Final = "barnabas.zookeeper"
 
 
 def previous_epoch(logs: Sequence[LogDirectory]) -> int:
-    """The broker epoch of the last clean stop; -1 unless all directories are here and agree."""
+    """The broker epoch of the last clean stop. -1 unless all directories are online and agree."""
     epochs = {directory.broker_epoch for directory in logs if directory.offline is None}
     whole = all(directory.offline is None for directory in logs)
     return epochs.pop() if whole and len(epochs) == 1 else -1
 
 
 class Directories:
-    """`all` are locked; `logs` are those of log.dirs; `metadata` holds `__cluster_metadata-0`."""
+    """A node's locked directories, and the id of their cluster.
+
+    `logs` are those of `log.dirs`. `metadata` holds `__cluster_metadata-0`, and may be one of them.
+    """
 
     def __init__(self, logs: list[LogDirectory], metadata: LogDirectory, cluster_id: str) -> None:
         self.logs = logs
@@ -59,12 +62,14 @@ class Directories:
 def open_directories(
     config: BrokerConfig, disk: Disk, clock: Clock, random: Random, cluster_id: str | None = None
 ) -> Directories:
-    """Lock every directory and read or write its `meta.properties`. Blocks.
+    """Lock every directory, and read or write its `meta.properties`. Blocks.
 
-    Where none is formatted all are, with `cluster_id` or else a new one. An unformatted one among
-    formatted ones stays offline, as does one that fails, unless it holds the metadata log. Raises
-    `BadDirectory` when ids contradict each other or the configuration, or when the metadata log is
-    gone; `BlockingIOError` when another process uses one, `OSError`.
+    If no directory is formatted, all are formatted now, with `cluster_id` or else a new id. An
+    unformatted directory among formatted ones stays offline, and so does one that fails. Either is
+    an error if the directory should hold the metadata log.
+
+    Raises `BadDirectory` if ids contradict each other or the configuration, or if the metadata log
+    is gone. Raises `BlockingIOError` if another process uses a directory, and `OSError`.
     """
     logs = [LogDirectory(disk, path) for path in config.log_dirs]
     metadata = next((d for d in logs if d.path == config.metadata_log_dir), None)
@@ -72,7 +77,7 @@ def open_directories(
         metadata = LogDirectory(disk, config.metadata_log_dir)
     directories = Directories(logs, metadata, "")
     if config.zookeeper is not None:
-        # No directory holds a metadata log, so any formatted one can stand for the node.
+        # With ZooKeeper there is no metadata log, so any formatted directory can be the main one.
         directories.metadata = metadata = next(filter(_is_formatted, logs), logs[0])
     else:
         for directory in directories.all:
@@ -104,12 +109,13 @@ def format_directory(
     *,
     bootstrap: Sequence[Message] | None = None,
 ) -> None:
-    """Make an empty directory one of this node's. Blocks. Raises `OSError`.
+    """Format a directory: write `bootstrap.checkpoint` and `meta.properties`.
 
-    `bootstrap`: the first records of the cluster, those of a new one of this release by default.
+    `bootstrap` are the cluster's first metadata records. The default is those of a new cluster of
+    this release. Blocks. Raises `OSError`.
     """
     records = bootstrap_records() if bootstrap is None else bootstrap
-    # The metadata of the cluster first: a formatted directory is one with meta.properties.
+    # Write `meta.properties` last, because that file marks the directory as formatted.
     replace_file(
         directory.disk,
         f"{directory.path}/{BOOTSTRAP_CHECKPOINT}",
@@ -125,9 +131,10 @@ def metadata_log_files(directory: LogDirectory) -> list[str]:
 
 
 def bootstrap_of(directory: LogDirectory) -> list[Message]:
-    """The first records of the cluster: `bootstrap.checkpoint`, else those of a new one. Blocks.
+    """The cluster's first metadata records, from `bootstrap.checkpoint`. Blocks.
 
-    Read only where the metadata log is still empty, so a damaged file is an error.
+    Without that file they are those of a new cluster. They are read only while the metadata log is
+    still empty, so a damaged file is an error.
     """
     path = f"{directory.path}/{BOOTSTRAP_CHECKPOINT}"
     data = read_file(directory.disk, path)
@@ -202,7 +209,7 @@ def is_whole_quorum(config: BrokerConfig) -> bool:
 
 
 def need_empty(directory: LogDirectory) -> None:
-    """Raise `BadDirectory` if it has partitions: a new cluster would treat them as strays."""
+    """Raise `BadDirectory` if a directory has partitions, which a new cluster would set aside."""
     for name in directory.disk.list_dir(directory.path):
         if name != METADATA_DIRECTORY and names.parse_partition(name) is not None:
             raise BadDirectory(
@@ -258,7 +265,7 @@ def _give_id(meta: MetaProperties, directory: LogDirectory) -> None:
 
 
 def _try(directory: LogDirectory, step: Callable[[LogDirectory], object], *, needed: bool) -> None:
-    """Run a step whose failure takes the directory offline, or is raised if it is `needed`."""
+    """Run a step on a directory. A failure takes it offline, or is raised if it is `needed`."""
     try:
         step(directory)
     except BlockingIOError:
@@ -277,7 +284,7 @@ def _need_live(logs: list[LogDirectory]) -> None:
 
 
 def new_id(random_bytes: Callable[[int], bytes]) -> bytes:
-    """A random UUID (version 4) that Kafka does not reserve with no leading dash in its text."""
+    """A random version 4 UUID that Kafka does not reserve, and whose text has no leading dash."""
     while True:
         raw = bytearray(random_bytes(16))
         raw[6] = raw[6] & 0x0F | 0x40

@@ -1,8 +1,12 @@
 """`DiskSpace`: measures the volumes of the log directories, and logs when one fills up.
 
-`server/datapath/log/volume.py` says what is refused when. Other resources than space are
-mapped onto the same steps: few inodes, a quota that was met, or a job that waits for a resource hold a
-volume's usable bytes down.
+A node keeps a *reserve* of free space on each volume, and refuses more kinds of write the more of
+it is used (`server/datapath/log/volume.py`). Other shortages use the same mechanism. If inodes run
+low, a quota is reached, or a job waits for a resource, the volume is treated as if it had little
+space left.
+
+This module also decides when a volume needs *ballast*, a file that the node can delete to free
+space (`ballast.py`).
 """
 
 from __future__ import annotations
@@ -32,14 +36,14 @@ from barnabas.server.storage.ballast import Ballast
 log = logging.getLogger("barnabas.server")
 
 CHECK_INTERVAL_MS: Final = 1_000
-#: Without a reserve only the warning depends on it.
+#: The interval of measurements if the reserve is 0. Only the low-space warning needs them then.
 WARNING_INTERVAL_MS: Final = 60_000
 LOW_PART: Final = 10
-#: A tenth of a volume is low, but on a large volume this much is enough.
+#: A volume is low on space below a tenth of its size (`LOW_PART`), or below this if it is less.
 LOW_BYTES: Final = 10 << 30
-#: A volume with less free space than this gets its ballast, however small the volume is.
+#: A volume gets ballast when it is low on space, or has less free space than this.
 BALLAST_BELOW: Final = 1 << 30
-#: So does one to which the node has charged this much, since it may have a quota.
+#: A volume also gets ballast once its `Volume.charged` exceeds this, because it may have a quota.
 BALLAST_AFTER: Final = 16 << 20
 ADVICE: Final = "Delete topics or records, shorten their retention, or enlarge the volume."
 
@@ -59,10 +63,10 @@ class _Measurement(NamedTuple):
 
 
 class DiskSpace:
-    """Measures once a second, whenever a `Volume` asks, and after a call has lacked a resource.
+    """Measures free space once a second, when a `Volume` requests it, and after a shortage.
 
-    `reserve`: bytes, or -1 for the default. A state is left only a tenth above its mark, so a volume that
-    hovers there does not fill the log.
+    `reserve` is in bytes, or -1 for the default. A volume stops being logged as low or full only at
+    a tenth above the threshold, so one that hovers there does not flood the node's log.
     """
 
     def __init__(
@@ -90,7 +94,7 @@ class DiskSpace:
         self._stopped = False
 
     async def start(self) -> None:
-        """Delete the ballast. Measure now, and from then on until `stop`."""
+        """Delete the previous run's ballast, measure now, and keep measuring until `stop`."""
         for home in self._directories:
             home.volume.on_stale = self._measure
         self._shortages.listeners.append(self._ran_out)
@@ -119,11 +123,12 @@ class DiskSpace:
             self._hold_back(home)
 
     def _hold_back(self, home: LogDirectory) -> None:
-        """Refuse all appends while a job waits, since they could only pile up in memory."""
+        """Refuse all appends while a job waits for a resource. They would only pile up in memory."""
         for each in self._shortages.awaited:
             if each.concerns(home.path):
                 home.volume.hold_down(-1, each.resource)
-                if not self._reserve:  # its next measurement is a minute away
+                # Without a reserve, the next measurement is up to a minute away.
+                if not self._reserve:
                     self._measure()
 
     def _measure(self) -> None:
@@ -133,7 +138,10 @@ class DiskSpace:
             self._executor.submit(partial(self._usage, strained), self._measured)
 
     def _usage(self, strained: dict[LogDirectory, str]) -> list[_Measurement | OSError]:
-        """A measurement of each live directory, and the errors that show a lack of descriptors."""
+        """Measure each live directory, and adjust its ballast. Runs on the executor.
+
+        The result also includes any errors that show a lack of file descriptors.
+        """
         found: list[_Measurement | OSError] = []
         for home, ballast in self._ballasts.items():
             if home.offline is not None:

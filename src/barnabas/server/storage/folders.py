@@ -1,6 +1,8 @@
-"""What a start does with a partition's folder. Pure.
+"""Decides at startup whether each partition's folder is kept, deleted or set aside. Pure.
 
-Only a recorded deletion deletes. A folder that the metadata does not explain is set aside.
+A folder is deleted only if the metadata records that its topic was deleted, or that the replica was
+reassigned. Any other folder that does not match the metadata is set aside as a stray, so that wrong
+or outdated metadata cannot destroy data.
 """
 
 from __future__ import annotations
@@ -14,14 +16,21 @@ from barnabas.wire.lineage import Seen
 
 
 def pending_deletions(image: MetadataImage, seen: Seen) -> set[bytes]:
-    """The topics that were deleted after `seen`. Earlier ones' folders were put back by an operator."""
+    """The ids of the topics that were deleted after the position `seen` in the metadata log.
+
+    Earlier deletions were already carried out on this disk. If a folder of such a topic exists, an
+    operator has put it back.
+    """
     removed = image.topics.removed
     done = next((at for at, each in enumerate(removed) if each.hex() == seen.removed), -1)
     return set(removed[done + 1 :])
 
 
 class Folder(NamedTuple):
-    """A partition's folder at a start. `served`: the checkpoints of its log directory list it."""
+    """A partition's folder, as found at startup.
+
+    `served` is true if the high watermark checkpoint of its log directory lists the partition.
+    """
 
     topic: str
     partition: int
@@ -40,9 +49,10 @@ class Fate(enum.Enum):
 def fate_of(
     folder: Folder, broker_id: int, image: MetadataImage, pending: Container[bytes] | None
 ) -> Fate:
-    """Only a recorded deletion or reassignment deletes.
+    """Decide what to do with a folder. Only a recorded deletion or reassignment deletes it.
 
-    `pending` are the `pending_deletions`; None unless the metadata continues what the disk has seen.
+    `pending` is the result of `pending_deletions`. It is None if the metadata is not known to
+    continue the history that this disk has seen, and then nothing is deleted.
     """
     if pending is not None and folder.topic_id is not None and folder.topic_id in pending:
         return Fate.DELETE
@@ -58,10 +68,13 @@ def fate_of(
 
 
 def is_damaged_id(stored: bytes, topic_id: bytes, existing: Container[bytes]) -> bool:
-    """Whether the id in `partition.metadata`, which has no checksum, is a damaged `topic_id`.
+    """Whether `stored`, the id in `partition.metadata`, is a damaged version of `topic_id`.
 
-    Ids are random, so one that shares half of its bytes with the topic's is a damaged copy of it, and one
-    of few different bytes was overwritten. One of an `existing` topic comes from that topic's directory.
+    That file has no checksum. Ids are random, so each of these points to damage:
+
+    - The id has at least half of its bytes in common with `topic_id`.
+    - It has very few distinct bytes, so it was overwritten.
+    - It is the id of another `existing` topic, so the file came from that topic's directory.
     """
     shared = sum(a == b for a, b in zip(stored, topic_id, strict=True))
     return stored != topic_id and (shared >= 8 or len(set(stored)) <= 4 or stored in existing)

@@ -1,4 +1,4 @@
-"""`barnabas format`: directories as Kafka's storage tool leaves them, before the first start."""
+"""`barnabas format`: prepares directories for a first start, as Kafka's storage tool does."""
 
 from __future__ import annotations
 
@@ -40,9 +40,11 @@ from barnabas.wire.messages.voters_record import (
 
 
 class FormatPlan(NamedTuple):
-    """What to write to the directories. `voters` of a dynamic quorum, None for a static one.
+    """What to write to the directories.
 
-    `cluster_id` None: that of the directories that are formatted already, else a new one.
+    If `cluster_id` is None, the id of any already formatted directory is used, or else a new one.
+    `levels` are the feature levels. `voters` are the first voters of a dynamic quorum, or None for
+    a static quorum.
     """
 
     cluster_id: str | None
@@ -53,7 +55,10 @@ class FormatPlan(NamedTuple):
 
 
 class Formatted(NamedTuple):
-    """The result for one directory: formatted now, or `before`."""
+    """The result for one directory.
+
+    `metadata` is true if it holds the metadata log, and `before` if it was already formatted.
+    """
 
     path: str
     metadata: bool
@@ -61,7 +66,7 @@ class Formatted(NamedTuple):
 
 
 def standalone(config: BrokerConfig, random: Random) -> VotersRecord:
-    """This node as the only voter, at its first controller listener, with a new directory id."""
+    """A voter set of only this node, with its first controller listener and a new directory id."""
     name = config.controller_listener_names[0]
     endpoints = (config.advertised_listeners or ()) + config.listeners
     listener = next(endpoint for endpoint in endpoints if endpoint.name == name)
@@ -80,8 +85,11 @@ def parse_voters(text: str, listener: str) -> VotersRecord:
 
 
 def parse_scram(text: str, new_salt: bytes) -> Message:
-    """A credential from `SCRAM-SHA-256=[name=alice,password=secret]`, as Kafka's storage tool takes
-    it. Raises ValueError, which quotes no value."""
+    """Parse a credential such as `SCRAM-SHA-256=[name=alice,password=secret]`.
+
+    The syntax is that of Kafka's storage tool. Raises ValueError, whose message never quotes a
+    value.
+    """
     found = re.fullmatch(r"\s*([A-Z0-9-]+)=\[(.*)\]\s*", text, re.DOTALL)
     if found is None or found[1] not in MECHANISMS:
         raise ValueError("it takes SCRAM-SHA-256=[name=NAME,password=PASSWORD], or SCRAM-SHA-512")
@@ -141,12 +149,13 @@ def format_node(
     ignore_formatted: bool = False,
     on_formatted: Callable[[Formatted], None],
 ) -> str:
-    """Format a node's unformatted directories; report each, in path order, and return the cluster
-    id.
+    """Format a node's unformatted directories, and return the cluster id. Blocks.
 
-    All are locked and checked before the first is written. Blocks. Raises `BadDirectory` when one
-    is formatted already (unless `ignore_formatted`) or belongs to another node or cluster,
-    `BlockingIOError` when a process uses one, `OSError`.
+    All directories are locked and checked before the first is written. `on_formatted` is called for
+    each, in path order.
+
+    Raises `BadDirectory` if one is already formatted (unless `ignore_formatted`), or belongs to
+    another node or cluster. Raises `BlockingIOError` if a process uses one, and `OSError`.
     """
     paths = sorted({*config.log_dirs, config.metadata_log_dir})
     directories = [LogDirectory(disk, path) for path in paths]
@@ -183,9 +192,10 @@ def format_node(
 def _look(
     directory: LogDirectory, config: BrokerConfig, cluster_id: str, ignore_formatted: bool
 ) -> None:
+    """Raise `BadDirectory` unless the directory may be formatted, or may be skipped."""
     meta = directory.meta
     if meta is None:
-        # A snapshot alone is what an interrupted formatting leaves.
+        # Only log segments count as metadata. An interrupted format may have left a snapshot.
         if any(name.endswith(LOG) for name in metadata_log_files(directory)):
             raise BadDirectory(f"{directory.path} has lost its meta.properties; it holds metadata.")
         return
@@ -204,13 +214,13 @@ def _format(
         for voter in plan.voters.voters:
             if voter.voter_id == meta.node_id:
                 meta = meta._replace(directory_id=voter.voter_directory_id)
-        # Before meta.properties, which marks the directory as complete.
+        # Write the voters before `meta.properties`, which marks the directory as formatted.
         _write_voters(directory, plan, plan.voters, clock, random)
     format_directory(directory, meta, clock, bootstrap=_bootstrap(plan))
 
 
 def _bootstrap(plan: FormatPlan) -> Sequence[Message]:
-    """kraft.version has no record of its own among these: it is a control record."""
+    """The cluster's first metadata records. kraft.version is left out, as it is a control record."""
     levels = {n: v for n, v in plan.levels.items() if n != KRAFT_VERSION}
     return [*bootstrap_records(levels), *plan.credentials]
 

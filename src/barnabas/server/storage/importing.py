@@ -1,4 +1,4 @@
-"""The log directories of a broker that ran on ZooKeeper: checked for an import, converted to Raft."""
+"""Checks the log directories of a ZooKeeper broker for an import, and converts them to Raft."""
 
 from __future__ import annotations
 

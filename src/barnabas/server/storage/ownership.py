@@ -1,7 +1,11 @@
-"""`barnabas.place`: where a node last ran, and which object store is its own.
+"""Detects that a node runs on a copy of another node's directory, and limits what it may do.
 
-A copy of a node's directory may run by itself. It joins the original's cluster, or writes to the
-original's store, only after `barnabas adopt`. `lineage.copied` says what counts as a copy.
+The file `barnabas.place` records where the node last ran, and which object store it has written to.
+Each start compares that with the present location. `copied` in `wire/lineage.py` decides what
+counts as a copy.
+
+A copy may run by itself. It may join the original's cluster, or write to the original's object
+store, only after `barnabas adopt`.
 """
 
 from __future__ import annotations
@@ -38,7 +42,8 @@ log = logging.getLogger("barnabas.server")
 
 FILE: Final = "barnabas.place"
 MAX_BYTES: Final = 1 << 16
-#: ApiVersions. The request names a node, and only that node has the tag in its response.
+#: A tag of ApiVersions that asks "are you this node?". The request names a node, and only that node
+#: includes the tag in its response.
 IS_NODE: Final = 16_001
 PROBE_S: Final = 3
 MAX_ROLLBACKS: Final = 16
@@ -60,7 +65,10 @@ OWN_VOTERS: Final = (
 
 
 class MovedVoter(NamedTuple):
-    """A copied voter is at `host` and `port` for as long as the metadata log has it at `former`."""
+    """The new address of a copied voter.
+
+    `host` and `port` apply for as long as the metadata log lists the voter at the address `former`.
+    """
 
     id: int
     host: str
@@ -69,12 +77,19 @@ class MovedVoter(NamedTuple):
 
 
 class Owned(NamedTuple):
-    """The file's content. `store` is the URL of the object store that the node has written to.
+    """The content of `barnabas.place`.
 
-    `borrowed`: this is a copy without a store of its own. `takes_store`: the operator allows the next start
-    to use a store that has no mark of this cluster. `copy_id` names a copy until it is adopted.
-    `put_back`: the files may be old, and the controller has not skipped ids and epochs yet. `rollbacks`
-    are the latest such starts, oldest first.
+    Attributes:
+        place: Where the node last ran.
+        store: The URL of the object store that the node has written to.
+        borrowed: True for a copy that has no object store of its own.
+        takes_store: True if the operator allows the next start to use an object store that is not
+            marked as this cluster's.
+        voters: The new addresses of copied voters.
+        copy_id: A random id that identifies a copy until it is adopted.
+        put_back: True if the files may be an old copy, and the controller has not yet skipped the
+            ids and epochs that may have been used since.
+        rollbacks: The latest starts from old files or old metadata, oldest first.
     """
 
     place: NodeLocation | None = None
@@ -87,12 +102,15 @@ class Owned(NamedTuple):
     rollbacks: tuple[Departure, ...] = ()
 
     def adopted(self) -> Owned:
-        """A copy that replaces its original. It may be older than that."""
+        """The state after `barnabas adopt`: the copy replaces its original, but may be older."""
         return self._replace(place=None, borrowed=False, copy_id="", put_back=True)
 
 
 def read_owned(disk: Disk, directory: str) -> Owned:
-    """Nothing is known without a usable file. Blocks. Raises `OSError`."""
+    """Read `barnabas.place`. A missing or damaged file gives an empty `Owned`.
+
+    Blocks. Raises `OSError`.
+    """
     try:
         stored = json.loads(read_file(disk, f"{directory}/{FILE}", MAX_BYTES) or b"")
         return Owned(
@@ -110,7 +128,7 @@ def read_owned(disk: Disk, directory: str) -> Owned:
 
 
 def write_owned(disk: Disk, directory: str, owned: Owned) -> None:
-    """Durable when this returns. Blocks. Raises `OSError`."""
+    """Write `barnabas.place` durably. Blocks. Raises `OSError`."""
     text = json.dumps(owned._asdict(), default=msgspec.to_builtins)
     replace_file(disk, f"{directory}/{FILE}", text.encode() + b"\n")
 
@@ -121,7 +139,11 @@ def node_name(cluster_id: str, node_id: int) -> bytes:
 
 
 class Ownership:
-    """Invariant: the file keeps the former place until the start has passed both checks."""
+    """Checks at startup whether the node is a copy, and keeps `barnabas.place` up to date.
+
+    Invariant: the file keeps the former location until the start has passed both `check` and
+    `check_voters`. So a start that was refused is refused again.
+    """
 
     def __init__(
         self, config: BrokerConfig, ports: Ports, home: LogDirectory, hostname: str
@@ -132,11 +154,14 @@ class Ownership:
         self._hostname = hostname
         self.path = home.path
         self.owned = self._written = Owned()
-        #: What shows that this is the first start of a copy, if it is.
+        #: On the first start of a copy, a phrase that says how it was recognised. Otherwise None.
         self.sign: str | None = None
 
     async def check(self) -> None:
-        """Before the node contacts its cluster. Raises `BadDirectory`, `OSError`."""
+        """Detect a copy, and refuse to start one that would join the original's cluster.
+
+        Call it before the node contacts its cluster. Raises `BadDirectory` and `OSError`.
+        """
         run, disk = self._ports.executor.run, self._ports.disk
         owned, now = await run(lambda: (read_owned(disk, self.path), self._place()))
         self._written = owned
@@ -159,9 +184,10 @@ class Ownership:
             )
 
     def check_voters(self, voters: VoterSet) -> Mapping[Address, Address]:
-        """Before the node contacts the voters in its log. Returns the addresses that replace theirs.
+        """Refuse to start a copy that would contact the original voters in its metadata log.
 
-        Raises `BadDirectory`.
+        Call it before the node contacts any voter. Returns the new addresses of copied voters, by
+        their addresses in the log. Raises `BadDirectory`.
         """
         own_id, configured = self._config.node_id, set(self._controllers())
         given, kept = {each.id: each for each in self.owned.voters}, []
@@ -178,7 +204,7 @@ class Ownership:
         return moved
 
     def depart(self, since_ms: int, leader_epoch: int = -1) -> Departure:
-        """Record that what was written after `since_ms` (0 if unknown) may be lost."""
+        """Record a rollback: data written after `since_ms` (0 if unknown) may have been lost."""
         known, now_ms = self.owned.rollbacks, self._ports.clock.wall_ms()
         history, parent = self._ports.random.bytes(8).hex(), known[-1].history if known else ""
         new = Departure(history, parent, since_ms or now_ms, (), now_ms, leader_epoch)
@@ -186,7 +212,11 @@ class Ownership:
         return new
 
     async def save(self) -> None:
-        """Write `owned` if it has changed. On a full disk the next start decides the same again."""
+        """Write `owned` if it has changed.
+
+        A failure, such as a full disk, is ignored, because the next start reaches the same
+        decision.
+        """
         if (owned := self.owned) != self._written:
             with suppress(OSError):
                 job = partial(write_owned, self._ports.disk, self.path, owned)
@@ -229,7 +259,10 @@ class Ownership:
         return self._ports.disk.file_id(f"{directory}/{names.META_PROPERTIES}")
 
     def _remains(self, path: str) -> bool:
-        """Whether another directory with this one's ids is at `path`. A link to this one is not."""
+        """Whether the original still exists: another directory with the same ids is at `path`.
+
+        A link to this directory does not count.
+        """
         try:
             same_ids = LogDirectory(self._ports.disk, path).read_meta() == self._home.meta
             return same_ids and self._file_id(path) != self._file_id(self.path)
@@ -237,7 +270,10 @@ class Ownership:
             return False
 
     async def _answers(self, former: NodeLocation) -> bool:
-        """Whether this node runs at its former address. This process does not listen yet."""
+        """Whether a node with this node's ids responds at the former address.
+
+        This process does not listen yet, so a response comes from the original.
+        """
         config, meta = self._config, self._home.meta
         if (
             meta is None

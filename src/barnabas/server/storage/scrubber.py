@@ -1,7 +1,7 @@
-"""`Scrubber`: reads all open logs over and over, slowly, and reports the damage that it finds.
+"""`Scrubber`: slowly and repeatedly verifies all open logs, and reports the damage that it finds.
 
-The rate limit charges for each batch and each segment on top of their bytes. Tiny batches or ten
-thousand partitions therefore cost no more processor time than large batches do.
+The rate limit charges a fixed cost for each batch and each segment, on top of their bytes. Tiny
+batches or ten thousand partitions therefore cost no more processor time than large batches do.
 """
 
 from __future__ import annotations
@@ -22,15 +22,16 @@ if TYPE_CHECKING:
 
 BATCH_COST: Final = 2 << 10
 SEGMENT_COST: Final = 512 << 10
-#: The pause before a pass: a minimum, and a multiple of the last pass's duration.
+#: The pause before a pass is `PAUSE_FACTOR` times the duration of the last pass, and at least
+#: `LEAST_PAUSE_MS`. The configured interval caps it.
 LEAST_PAUSE_MS: Final = 15_000
 PAUSE_FACTOR: Final = 10
-#: A segment is checked on suspicion at most once in this time.
+#: Failed reads trigger a check of the same segment at most once in this time.
 SUSPICION_MS: Final = 60_000
 
 
 def check_of(log: Log, segment: Segment) -> SegmentCheck:
-    """A check of all that is in a segment's file now."""
+    """Build a `SegmentCheck` that covers the current contents of a segment's file."""
     base, behind = segment.base_offset, log.segment_index(segment.base_offset) + 1
     limit = log.bases[behind] if behind < len(log.bases) else log.stored_offset
     return SegmentCheck(
@@ -46,7 +47,10 @@ def check_of(log: Log, segment: Segment) -> SegmentCheck:
 
 
 class Scrubber:
-    """`on_damage` is called for a log whose `damage` has grown."""
+    """Verifies segments at `rate` bytes a second, and checks single ones after a failed read.
+
+    `on_damage` is called for a log in which new damage was found.
+    """
 
     def __init__(
         self, logs: LogManager, rate: int, interval_ms: int, on_damage: Callable[[Log], None]
@@ -67,7 +71,8 @@ class Scrubber:
             await clock.sleep(min(max(LEAST_PAUSE_MS, PAUSE_FACTOR * took_ms), self._interval_ms))
             began_ms = clock.monotonic_ms()
             logs = [log for log in self._logs.logs.values() if log.end_offset > log.bases[0]]
-            # A node that is restarted more often than a pass takes must not always begin at one place.
+            # Start at a varying log. Otherwise a node that restarts more often than a pass takes
+            # would never check the last ones.
             first = clock.wall_ms() % len(logs) if logs else 0
             for log in logs[first:] + logs[:first]:
                 for segment in list(log.segments):
@@ -76,7 +81,10 @@ class Scrubber:
             self.passes_total += 1
 
     def suspect(self, log: Log, offset: int) -> Segment | None:
-        """A read at `offset` failed. The segment to `examine`, unless that was done lately."""
+        """Report a failed read at `offset`, and get the segment to pass to `examine`.
+
+        Returns None if that segment was already reported within `SUSPICION_MS`.
+        """
         now_ms = self._logs.clock.monotonic_ms()
         recent = {p: at for p, at in self._suspected_ms.items() if now_ms - at < SUSPICION_MS}
         segment = log.segments[max(0, log.segment_index(offset))]
@@ -107,7 +115,8 @@ class Scrubber:
             except LogDamaged:
                 return
             except OSError as error:
-                # A file that has just gone is found missing by the next pass, if it should be there.
+                # Ignore a file that has just been removed. If it should exist, the next pass
+                # reports it.
                 if unchanged() and not isinstance(error, FileNotFoundError):
                     logs.read_failed(log, error)
                 return
@@ -124,7 +133,7 @@ class Scrubber:
             cost = 0
 
     def _found(self, log: Log, segment: Segment, damage: list[Damage]) -> None:
-        # A read may fail only for a while.
+        # An I/O error may be temporary, so forget unreadable ranges that this check could read.
         log.damage = [
             each
             for each in log.damage

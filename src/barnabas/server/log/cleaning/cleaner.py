@@ -1,5 +1,13 @@
-"""`LogCleaner`: runs cleanings in the background and swaps their results in. Used on the event
-loop.
+"""`LogCleaner`: runs compaction in the background and swaps the new segments into the logs.
+
+A *cleaning* is one compaction pass over one log. The worker (`compactor.py`) writes a new segment
+for each *group* of adjacent segments, while the log stays in use. This module, which runs on the
+event loop, swaps each finished group in (`swap.py`), oldest first. The cleaner's checkpoint moves
+only after the last swap.
+
+A cleaning is abandoned if the log is truncated, moved, repaired or deleted meanwhile, if the disk
+runs low, or if the node stops. The groups that were already swapped in stay, and the remaining
+`.cleaned` files are deleted.
 """
 
 from __future__ import annotations
@@ -34,16 +42,16 @@ LONGEST_PAUSE_MS = 600_000
 KILLED = ". If it was killed for lack of memory, lower log.cleaner.dedupe.buffer.size"
 SPACE_CHECK_MS = 250
 SLICE = 16
-"""Logs that are looked at in one go."""
+"""How many logs are examined before the event loop gets control back."""
 
 
 class CleanerSettings(NamedTuple):
     """Kafka's `log.cleaner.*` configs."""
 
     threads: int = 1
-    """Logs that are cleaned at once."""
+    """How many logs may be cleaned at the same time."""
     dedupe_buffer_bytes: int = 128 << 20
-    """Memory of all maps from key to offset."""
+    """The total memory for the key-to-offset maps of all running cleanings."""
     load_factor: float = 0.9
     io_buffer_bytes: int = 512 << 10
     bytes_per_second: float = float("inf")
@@ -59,7 +67,7 @@ class Report(NamedTuple):
 
 
 class _Run:
-    """A running cleaning."""
+    """The state of a running cleaning. `groups` are finished and wait to be swapped in."""
 
     def __init__(self, key: TopicPartition, log: Log, plan: CleaningPlan, began_ms: int) -> None:
         self.key = key
@@ -73,18 +81,24 @@ class _Run:
         self.swapping = False
         self.ended = False
         self.spoiled = False
-        """The log changed under it: nothing more is swapped in."""
+        """True once the cleaning is abandoned. No more groups are swapped in."""
         self.cancel: Callable[[], None] = lambda: None
 
 
 class LogCleaner:
-    """Looks for dirty logs every `backoff_ms`, cleans the dirtiest, then looks again at once.
+    """Checks for dirty logs every `backoff_ms` and after each cleaning, and cleans the dirtiest.
 
-    `settings` is called for each check. `open_partition(topic, number, then)` opens an unused
-    partition, because only its replica knows the high watermark. `on_cleaned` is called after each
-    cleaning, and `on_uncleanable` with the reason a log is skipped until restart. While
-    `fully_replicated(key)` is false, tombstones and transaction markers stay: a replica that missed
-    one would serve deleted keys or aborted records.
+    Args:
+        manager: Owns the logs.
+        settings: Returns the current settings. Called for each check.
+        open_partition: Called as `open_partition(topic, number, then)` for a partition that is not
+            in use. The partition has to be opened because only its replica knows the high
+            watermark.
+        fully_replicated: While this is false for a partition, its tombstones and transaction
+            markers are kept. A replica that missed one would serve deleted keys or aborted records.
+        on_cleaned: Called after each successful cleaning.
+        on_uncleanable: Called with the error that makes the cleaner skip a log until the node
+            restarts.
     """
 
     def __init__(
@@ -147,14 +161,14 @@ class LogCleaner:
             try:
                 candidate = self._measure(log)
             except OSError:
-                continue  # a write will hit the error
+                continue  # a broken disk is reported by the next write
             found[key] = 0 if candidate is None else candidate.cleanable
         return found
 
     # -- selection --
 
     def look(self) -> None:
-        """Look at all compacted logs, and clean what is due."""
+        """Check all compacted logs, and start the cleanings that are due."""
         if self._looking or self._stopped is not None:
             return
         self._looking = True
@@ -180,7 +194,10 @@ class LogCleaner:
     def _survey(
         self, left: list[TopicPartition], found: list[tuple[Log, selection.Candidate]]
     ) -> None:
-        """Measure one slice of the logs and schedule the next; after the last, pick one."""
+        """Measure up to `SLICE` of the logs in `left`, and schedule the rest.
+
+        The candidates collect in `found`. When no log is left, choose the ones to clean.
+        """
         manager = self._manager
         for _ in range(SLICE):
             if self._stopped is not None:
@@ -209,6 +226,7 @@ class LogCleaner:
         manager.clock.call_later(1, lambda: self._survey(left, found))
 
     def _judge(self, log: Log, found: list[tuple[Log, selection.Candidate]]) -> None:
+        """Add the log to `found` if it may be cleaned and has dirty segments."""
         if log.offline is not None or not _may_clean(log):
             return
         try:
@@ -221,7 +239,7 @@ class LogCleaner:
 
     def _measure(self, log: Log) -> selection.Candidate | None:
         if len(log.segments) == 1:
-            return None  # the active one is not cleaned
+            return None  # the active segment is never cleaned
         key = log.topic, log.partition
         facts = facts_of(log, self._manager.homes[key].cleaner_points.get(key))
         return selection.measure(facts, self._manager.checked_clock.deletion_ms())
@@ -253,7 +271,7 @@ class LogCleaner:
             return
         clock = self._manager.checked_clock
         plan = plan_of(log, candidate, clock.wall_ms())
-        # The copy of a segment needs space before the segment itself goes.
+        # A new segment is written before its sources are deleted, so there must be space for it.
         largest = min(sum(source.size for source in plan.sources), plan.segment_bytes)
         if log.volume.usable - largest < log.volume.replica_floor:
             return
@@ -295,6 +313,7 @@ class LogCleaner:
             self._manager.clock.call_later(SPACE_CHECK_MS, partial(self._watch_space, run))
 
     def _next(self, run: _Run) -> None:
+        """Swap in the next finished group, or end the run if the worker is done and none is left."""
         if run.swapping:
             return
         if run.groups:
@@ -302,15 +321,15 @@ class LogCleaner:
             if self._fits(run, group):
                 self._swap(run, group)
                 return
-            # Skip the later groups too: its `.cleaned` files stay until the run ends, and a `.swap`
-            # above them would not survive a crash.
+            # Skip the later groups too. This group's `.cleaned` files stay until the run ends, and
+            # after a crash a start discards every `.swap` file above a `.cleaned` one.
             run.spoiled = True
             run.groups.clear()
         if run.ended:
             self._end(run)
 
     def _fits(self, run: _Run, group: CleanedGroup) -> bool:
-        """Whether the group's sources still match the log's segments."""
+        """Whether the group can be swapped in: the log still has the segments that it replaces."""
         log = run.log
         if run.spoiled or not self._same(run) or group.bases[0] not in log.bases:
             return False
@@ -318,7 +337,7 @@ class LogCleaner:
         return tuple(log.bases[first : first + len(group.bases)]) == group.bases
 
     def _same(self, run: _Run) -> bool:
-        """Whether the log is the one that the plan was made for."""
+        """Whether the log is still open and cleanable, and no other work replaced its segments."""
         log = run.log
         return (
             self._manager.logs.get(run.key) is log
@@ -330,7 +349,7 @@ class LogCleaner:
     def _swap(self, run: _Run, group: CleanedGroup) -> None:
         """Run the steps of `Swap`, the blocking ones on the executor.
 
-        The log is held meanwhile, so that it is not truncated, renamed or closed halfway.
+        `LogWriter.hold` keeps the log from being truncated, renamed or closed between two steps.
         """
         manager, log = self._manager, run.log
         swap = Swap(log, group)
@@ -364,6 +383,8 @@ class LogCleaner:
         self._step(run, promote, promoted)
 
     def _step(self, run: _Run, job: Callable[[], None], then: Callable[[], None]) -> None:
+        """Run `job` on the executor, then `then` on the event loop. A failure abandons the run."""
+
         def ended(_: None, error: BaseException | None) -> None:
             failure = error
             if failure is None:
@@ -394,6 +415,7 @@ class LogCleaner:
     # -- the end ---------------------------------------------------------------------------------
 
     def _end(self, run: _Run) -> None:
+        """Checkpoint a successful cleaning, or delete the leftover files of an abandoned one."""
         manager = self._manager
         if run.error is None and not run.spoiled and self._same(run) and run.summary is not None:
             home = manager.homes[run.key]
@@ -418,11 +440,17 @@ class LogCleaner:
         )
 
     def _whole(self, run: _Run) -> bool:
-        """Whether retention left the sources alone. If not, the cleaning was bound to fail."""
+        """Whether the log still has all segments of the plan.
+
+        If retention has deleted one, a failure of the worker is expected and is not reported.
+        """
         return all(source.base in run.log.bases for source in run.plan.sources)
 
     def _worker_failed(self, run: _Run, error: BaseException) -> None:
-        """Its files are discarded, so the log is as it was. Unless it is damaged, it is tried again."""
+        """Schedule a retry with backoff, or give up on the log if it is damaged.
+
+        The worker's files are discarded, so its failure leaves the log intact.
+        """
         if not (isinstance(error, WorkerLost | OSError) or lacking(error)):
             self._fail(run, error)
             return
@@ -446,6 +474,7 @@ class LogCleaner:
         self._on_uncleanable(run.key, error)
 
     def _over(self, run: _Run, *, again: bool) -> None:
+        """Forget a run that has ended. With `again`, check for more work immediately."""
         run.log.access.end(Work.CLEAN)
         del self._runs[run.key]
         if self._stopped is not None:
@@ -456,7 +485,7 @@ class LogCleaner:
 
 
 def _work(plan: CleaningPlan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
-    # Imported where the work is done: in most nodes that is another process.
+    # Imported here because only the worker needs it, and that is usually another process.
     from barnabas.server.log.cleaning.compactor import clean
 
     return clean(plan, bench)

@@ -1,9 +1,11 @@
-"""The cleaning itself: from the segments of a `CleaningPlan` to `.cleaned` ones, over any disk.
+"""The compaction worker: reads the segments of a `CleaningPlan` and writes `.cleaned` ones.
 
-First the dirty part is read into a map from key to newest offset, then all segments from the oldest
-on are rewritten with what is still needed. It runs for long and decides nothing beyond the plan, so
-that it may run in another process (`ports.Executor.stream`). It touches no file but its own
-`.cleaned` ones.
+It first reads the dirty part of the log, which has not been compacted yet, into a map from key to
+newest offset. Then it rewrites the segments from the oldest on, keeping only the records that are
+still needed.
+
+This can take a long time, so it may run in another process (`ports.Executor.stream`). It therefore
+needs nothing but the plan and a disk, and writes no files but its `.cleaned` ones.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ PACE_BYTES = 64 << 10
 """Bytes read between two checks of the throttle."""
 MIN_LOAD = 1e-6
 COUNT_BYTES = 64 << 20
-"""Up to this many dirty bytes, records are counted first to keep the map small."""
+"""With at most this many dirty bytes, the records are counted first, to allocate a smaller map."""
 
 
 def clean(plan: CleaningPlan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
@@ -43,8 +45,10 @@ def clean(plan: CleaningPlan, bench: Bench) -> Iterator[CleanedGroup | Summary]:
 
 
 def group_sources(plan: CleaningPlan, end_offset: int) -> list[list[CleanableSegment]]:
-    """Group adjacent segments below `end_offset` that fit into one, so segments don't keep
-    shrinking. Kafka's bounds: size of data and of either index, and the range of offsets.
+    """Group the segments below `end_offset`. Each group is rewritten as one segment.
+
+    Without this merging, compaction would leave ever smaller segments. As in Kafka, a group is
+    limited by the size of its data, the size of each index, and its range of offsets.
     """
     sources = [one for one in plan.sources if one.base < end_offset]
     groups: list[list[CleanableSegment]] = []
@@ -80,7 +84,8 @@ class _Cleaning:
         plan = self._plan
         newest = OffsetMap(self._slots(), plan.load_factor, plan.first_dirty)
         aborted = self._aborted()
-        # An abort before the dirty part does not apply to its producer's next transaction.
+        # Leave out transactions that were aborted before the dirty part. Their markers are not read
+        # here, so the producer's next transaction would count as aborted too.
         ahead = [txn for txn in aborted if txn.last_offset >= plan.first_dirty]
         self._build_map(newest, CleanedTransactions(ahead))
         end = newest.latest + 1
@@ -96,7 +101,7 @@ class _Cleaning:
         return f"{self._plan.directory}/{names.offset_name(base)}{suffix}"
 
     def _dirty(self) -> list[tuple[CleanableSegment, int]]:
-        """The sources with dirty records, and where each ends."""
+        """The segments that hold dirty records, each with its end offset."""
         plan = self._plan
         ends = [*(one.base for one in plan.sources[1:]), plan.first_uncleanable]
         both = zip(plan.sources, ends, strict=True)
@@ -117,7 +122,7 @@ class _Cleaning:
         return min(most, int((count + 2) / max(self._plan.load_factor, MIN_LOAD)) + 16)
 
     def _batches(self, source: CleanableSegment, position: int) -> Iterator[memoryview]:
-        """The batches of a source, read at the throttled rate."""
+        """The batches of a segment from file position `position` on, read at the throttled rate."""
         file = self._disk.open(self._path(source.base, names.LOG))
         try:
             paced = position
@@ -144,8 +149,11 @@ class _Cleaning:
         return found
 
     def _old_horizon(self) -> int:
-        """Tombstones of magic 0 and 1 have no horizon of their own: they are removed once the
-        newest clean segment was modified `delete.retention.ms` after the one that holds them.
+        """The modification time up to which a segment loses its tombstones of magic 0 and 1.
+
+        These formats have no delete horizon. Their tombstones are removed once the newest clean
+        segment was modified `delete.retention.ms` later than the segment that holds them. Returns 0
+        if none may be removed.
         """
         plan = self._plan
         clean = [one for one in plan.sources if one.base < plan.first_dirty]
@@ -160,12 +168,12 @@ class _Cleaning:
         for source, end in self._dirty():
             if not self._map_segment(source, newest, transactions):
                 return
-            newest.latest = max(newest.latest, end - 1)  # there may be a gap before the next
+            newest.latest = max(newest.latest, end - 1)  # covers a gap before the next segment
 
     def _map_segment(
         self, source: CleanableSegment, newest: OffsetMap, transactions: CleanedTransactions
     ) -> bool:
-        """False when the map is full."""
+        """Add a segment's dirty records to the map. Returns False if the map became full."""
         start = self._plan.first_dirty
         for batch in self._batches(source, self._position(source, start)):
             if batch[MAGIC_OFFSET] != MAGIC:
@@ -200,7 +208,7 @@ class _Cleaning:
         try:
             columns = keys_of(batch, header)[1]
         except CorruptRecord:
-            return True  # it will be kept as it is, and what is older with it
+            return True  # the unreadable batch is kept, and so are older records of its keys
         return newest.put_all(columns.keys, columns.offset_deltas, header.base_offset)
 
     def _position(self, source: CleanableSegment, offset: int) -> int:

@@ -12,8 +12,10 @@ from barnabas.server.log.segment import Segment, load_first_timestamp, load_max_
 
 
 def facts_of(log: Log, checkpoint: int | None) -> LogState:
-    """A snapshot of the log for `selection`. Reads a few bytes of a segment at most; raises
-    `OSError`.
+    """Take a snapshot of the log for `selection`.
+
+    `checkpoint` is the log's entry in `cleaner-offset-checkpoint`. Reads at most a few bytes of
+    each segment. Raises `OSError`.
     """
     bare = LogState(
         [SegmentState(segment.base_offset, 0, -1, -1) for segment in log.segments],
@@ -28,7 +30,7 @@ def facts_of(log: Log, checkpoint: int | None) -> LogState:
 
 
 def plan_of(log: Log, candidate: Candidate, now_ms: int) -> CleaningPlan:
-    """The plan of a cleaning, without the cleaner's settings."""
+    """The plan for cleaning a log. The caller fills in the fields that `log.cleaner.*` sets."""
     bound = candidate.first_uncleanable
     config = log.config
     last_records = {
@@ -68,7 +70,10 @@ def _source(segment: Segment) -> CleanableSegment:
 
 
 def _stable(log: Log) -> int:
-    """The offset below which all records are decided, committed and in closed segments."""
+    """The offset below which all records are committed, durable and in closed segments.
+
+    No transaction below it is still open.
+    """
     stable = min(log.producers.last_stable_offset(log.high_watermark), log.durable_offset)
     return min(stable, log.settled_base)
 

@@ -1,4 +1,4 @@
-"""From key to newest offset, in memory of a fixed size."""
+"""`OffsetMap`: maps each key to its newest offset, in a fixed amount of memory."""
 
 from __future__ import annotations
 
@@ -7,24 +7,27 @@ from binascii import crc32
 from collections.abc import Sequence
 
 SLOT_BYTES = 16
-"""A tag, and next to it, in the same cache line, check and offset."""
+"""A slot is two adjacent words: a 64-bit hash (`tag`), then 23 CRC bits (`check`) with a 40-bit
+offset. Both words lie in one cache line.
+"""
 _OFFSET_BITS = 40
 _OFFSET_MASK = (1 << _OFFSET_BITS) - 1
 _CHECK_SHIFT = 9
-"""Leaves 23 bits of a CRC-32, which share a word with the offset."""
+"""Shifting a CRC-32 by this leaves the 23 bits that share a word with the offset."""
 _MIN_SLOTS = 3
 
 
 class OffsetMap:
-    """A hash table that holds digests instead of keys, so that it needs 16 bytes for any key.
+    """A hash table that stores hashes instead of keys, so that any key takes 16 bytes.
 
-    A key counts as known when two independent hashes agree: Python's keyed 64-bit hash and 23 bits
-    of its CRC-32. Among the five million keys of Kafka's default buffer two share both with a
-    probability of 2**-44. Open addressing in a flat array: a dict of keys would take ten times as
-    much, and cleaning a log of many keys ten times as many passes.
+    Two keys count as equal when two independent hashes agree: Python's keyed 64-bit hash, and 23
+    bits of the CRC-32. Among five million keys, which is what Kafka's default buffer holds, the
+    probability of a collision is 2**-44. The table is a flat array with open addressing. A dict of
+    keys would take ten times the memory, so a log with many keys would need ten times as many
+    cleanings.
 
-    `start` is the first offset that counts; offsets are held relative to it, so that a map that
-    reaches a trillion offsets further is full.
+    Records below the offset `start` are ignored. Offsets are stored relative to `start` in 40 bits,
+    so the map also counts as full a trillion offsets after it.
     """
 
     __slots__ = ("_limit", "_size", "_slots", "_start", "_table", "latest")
@@ -37,15 +40,16 @@ class OffsetMap:
         self._start = start
         self._table = array("q", bytes(8)) * (2 * slots)
         self.latest = -1
-        """Everything at or below this offset has been seen."""
+        """The map covers the log up to and including this offset."""
 
     def __len__(self) -> int:
         return self._size
 
     def put_all(self, keys: Sequence[bytes | None], deltas: Sequence[int], base: int) -> bool:
-        """Add the records of a batch at `base`, in order.
+        """Add the records of one batch, in order. Their offsets are `base` plus `deltas`.
 
-        False when the map is full; `latest` then is the last one that was added.
+        Returns False if the map is full. `latest` is then the offset of the last record that was
+        added.
         """
         table, slots, size, limit = self._table, self._slots, self._size, self._limit
         ring = 2 * slots
@@ -63,7 +67,8 @@ class OffsetMap:
             while there := table[at]:
                 if there == tag and table[at + 1] >> _OFFSET_BITS == check:
                     break
-                at = (at + 2 * (check % (slots - 2) + 1)) % ring  # `slots` is prime: reaches all
+                # Double hashing. `slots` is prime, so the probe sequence reaches every slot.
+                at = (at + 2 * (check % (slots - 2) + 1)) % ring
             else:
                 table[at] = tag
                 size += 1
@@ -78,9 +83,10 @@ class OffsetMap:
         return False
 
     def newest(self, keys: Sequence[bytes | None], deltas: Sequence[int], base: int) -> list[int]:
-        """The indexes of the records of a batch at `base` that no newer record replaces.
+        """The indexes of the records of one batch that no newer record replaces.
 
-        Records beyond `latest` are always included; records without a key only there.
+        Their offsets are `base` plus `deltas`. Records above `latest` are always included. At or
+        below it, records without a key are left out.
         """
         table, slots = self._table, self._slots
         ring = 2 * slots
@@ -110,7 +116,7 @@ class OffsetMap:
 
 
 def _prime_below(n: int) -> int:
-    """The largest prime at or below `n`, which is at least 3."""
+    """The largest prime at or below `n`. `n` must be at least 3."""
     n -= 1 - n % 2
     while any(n % divisor == 0 for divisor in range(3, int(n**0.5) + 1, 2)):
         n -= 2

@@ -1,4 +1,4 @@
-"""A segment that a cleaning writes, under `.cleaned` names until all of it is durable."""
+"""Writes one compacted segment. Its files keep the suffix `.cleaned` until they are swapped in."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from barnabas.server.log.txn_index import AbortedTxn
 
 WRITE_BYTES = 1 << 20
 SYNC_BYTES = 8 << 20
-"""Written between two syncs: one sync of a whole segment would hold up those of the appends."""
+"""How many bytes are written between two syncs of the file.
+
+One sync of a whole segment would delay the syncs that producers wait for.
+"""
 
 
 class CleanedSegment:
@@ -39,7 +42,7 @@ class CleanedSegment:
         return self._size
 
     def add(self, kept: Kept) -> None:
-        """Append; the index entries are those of any append. Raises `OSError`."""
+        """Buffer a batch, and index it by the same rules as a normal append. Raises `OSError`."""
         relative = kept.last_offset - self._base
         if not 0 <= relative <= offset_index.MAX_RELATIVE:
             raise LogDamaged(f"offset {kept.last_offset} does not fit into {self._path}")
@@ -54,7 +57,7 @@ class CleanedSegment:
         self._size += len(kept.data)
 
     def flush(self) -> int:
-        """Write the buffered batches if there are enough; return the bytes written."""
+        """Write the buffered batches once they reach `WRITE_BYTES`. Returns the bytes written."""
         waiting = self._size - self._written
         if waiting < WRITE_BYTES:
             return 0
@@ -62,9 +65,10 @@ class CleanedSegment:
         return waiting
 
     def finish(self, bases: tuple[int, ...], txns: list[AbortedTxn], when_ms: int) -> CleanedGroup:
-        """Write the rest and the indexes; all of it is durable but for the names.
+        """Write the remaining batches and the indexes, and sync the files but not their directory.
 
-        `when_ms` becomes the time of the files, as it was that of the newest source.
+        `bases` are the base offsets of the segments that this one replaces. `when_ms`, the
+        modification time of the newest of them, becomes that of the new files.
         """
         self._write()
         self._add_time_entry()

@@ -1,4 +1,7 @@
-"""The input and results of a cleaning: plain values, since another process may do the work."""
+"""The input and the results of a cleaning, which is one compaction pass over one log.
+
+They are plain values, because another process may do the work.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from typing import NamedTuple
 
 
 class CleanableSegment(NamedTuple):
-    """A segment that may be cleaned, as the log knows it."""
+    """A segment that may be cleaned: its base offset, and the sizes of its data and indexes."""
 
     base: int
     size: int
@@ -16,16 +19,23 @@ class CleanableSegment(NamedTuple):
 
 
 class LastRecord(NamedTuple):
-    """Where an active producer left its state in the log: its last data batch or, with
-    `data_offset` -1, a marker under `epoch`. Compaction keeps that batch, if only as a header."""
+    """Identifies the batch that holds an active producer's state. Compaction keeps its header.
+
+    That batch is the producer's last data batch, which ends at `data_offset`. If `data_offset` is
+    -1, it is a transaction marker with the producer epoch `epoch`.
+    """
 
     data_offset: int
     epoch: int
 
 
 class CleaningPlan(NamedTuple):
-    """One cleaning of one log. Offsets: dirty from `first_dirty`; `first_uncleanable` is the base
-    of the first segment that must not be touched. Sizes are bytes, times ms."""
+    """Everything that the worker needs to clean one log.
+
+    The log is dirty, that is not compacted yet, from the offset `first_dirty` on.
+    `first_uncleanable` is the base offset of the first segment that must not be touched. Sizes are
+    in bytes, and times in milliseconds.
+    """
 
     directory: str
     sources: tuple[CleanableSegment, ...]
@@ -36,25 +46,29 @@ class CleaningPlan(NamedTuple):
     first_uncleanable: int
     now_ms: int
     last_records: dict[int, LastRecord]
-    """By producer id."""
+    """The last batch of each active producer, by producer id."""
     segment_bytes: int
     segment_index_bytes: int
     index_interval_bytes: int
     delete_retention_ms: int
     map_bytes: int
-    """Memory of the map from key to offset."""
+    """The memory limit for the map from key to offset."""
     load_factor: float
     """How full the map may get."""
     read_bytes: int
-    """Of one read of the log."""
+    """The size of one read from a segment."""
     held_back_ms: int = 0
-    """Horizons pass at `now_ms` less this (`CheckedClock`); new ones count from `now_ms`."""
+    """How far the time for deleting lags behind `now_ms` (`CheckedClock.held_back_ms`).
+
+    Existing delete horizons are compared with `now_ms - held_back_ms`. New ones count from
+    `now_ms`.
+    """
     keeps_deletes: bool = False
-    """No tombstone or transaction marker is removed: a replica may not have it yet."""
+    """If true, no tombstone or transaction marker is removed, because a replica may lack it."""
 
 
 class CleanedGroup(NamedTuple):
-    """The segments of `bases` became one, complete and durable under `.cleaned` names."""
+    """A finished, synced `.cleaned` segment that is to replace the segments at `bases`."""
 
     bases: tuple[int, ...]
     size: int
@@ -66,12 +80,12 @@ class CleanedGroup(NamedTuple):
 
 
 class Summary(NamedTuple):
-    """The end of a cleaning: the log is dirty from `end_offset` on."""
+    """The result of a whole cleaning. The log remains dirty from `end_offset` on."""
 
     end_offset: int
     bytes_read: int
     bytes_written: int
     batches_kept_broken: int
-    """Batches whose records cannot be read, kept as they are."""
+    """How many batches were kept unchanged because their records cannot be read."""
     map_used: float
-    """How much of the memory for keys was in use."""
+    """The fraction of `map_bytes` that the keys took."""

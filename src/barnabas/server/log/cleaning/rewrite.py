@@ -17,13 +17,13 @@ from barnabas.server.log.cleaning.transactions import CleanedTransactions
 from barnabas.server.log.errors import LogDamaged
 
 MAX_INFLATED = 128 << 20
-"""Of one batch; a larger one counts as broken."""
+"""The limit on the decompressed size of one batch. A larger batch counts as unreadable."""
 _MAX_LONG = 2**63 - 1
 _MIN_LONG = -(2**63)
 
 
 class Kept:
-    """What is written instead of a batch; offsets and timestamp are for the indexes."""
+    """The bytes that compaction keeps of one batch, with the offset and timestamp to index."""
 
     __slots__ = ("data", "last_offset", "max_timestamp")
 
@@ -34,13 +34,16 @@ class Kept:
 
 
 def keys_of(batch: memoryview, header: BatchHeader) -> tuple[Buffer, KeyColumns]:
-    """The inflated records of a data batch, and their keys. Raises `CorruptRecord`."""
+    """The decompressed records of a data batch, and their keys. Raises `CorruptRecord`."""
     payload = decompress(header.codec, batch[HEADER_SIZE:], MAX_INFLATED)
     return payload, read_keys(payload, header.records_count)
 
 
 def control_kind(batch: Buffer, header: BatchHeader) -> int | None:
-    """The kind of a control batch, `None` for one that was emptied. Raises `LogDamaged`."""
+    """The `ControlType` of a control batch, or None if compaction has emptied the batch.
+
+    Raises `LogDamaged`.
+    """
     if not header.records_count:
         return None
     try:
@@ -51,14 +54,19 @@ def control_kind(batch: Buffer, header: BatchHeader) -> int | None:
 
 
 class Rewriter:
-    """One cleaning: batch after batch, in the order of the log."""
+    """Decides what to keep of each batch during one cleaning. Pass it the batches in log order.
+
+    Tombstones and transaction markers are removed in two steps, as in Kafka. One cleaning stamps
+    the batch with a *delete horizon*, `delete.retention.ms` in the future. A cleaning after that
+    time removes them.
+    """
 
     def __init__(
         self, plan: CleaningPlan, newest: OffsetMap, transactions: CleanedTransactions
     ) -> None:
         self._newest = newest
         self._transactions = transactions
-        #: Horizons up to this time have passed.
+        #: Delete horizons at or before this time have passed.
         self._now_ms = _MIN_LONG - 1 if plan.keeps_deletes else plan.now_ms - plan.held_back_ms
         self._horizon = min(plan.now_ms + plan.delete_retention_ms, _MAX_LONG)
         self._bound = plan.first_uncleanable
@@ -82,7 +90,9 @@ class Rewriter:
         return self._data(batch, header)
 
     def _control(self, batch: memoryview, header: BatchHeader) -> Kept | None:
-        """A marker stays until nothing of its transaction is left, then for another
+        """Filter a transaction marker.
+
+        A marker stays until no record of its transaction is left. Then it stays for another
         `delete.retention.ms`, so that slow readers still see it.
         """
         kind = control_kind(batch, header)
@@ -155,9 +165,9 @@ class Rewriter:
         return header.is_control and header.producer_epoch == last.epoch
 
     def rewrite_old(self, raw: bytes, message: LegacyMessage, keep_deletes: bool) -> Kept | None:
-        """The same for a message of magic 0 or 1, which becomes a batch of magic 2.
+        """Like `rewrite`, for a message of magic 0 or 1. The result is a batch of magic 2.
 
-        `keep_deletes`: its segment is too young for tombstones to expire.
+        `keep_deletes` is true if the message's segment is too young for its tombstones to expire.
         """
         if not message_crc_valid(raw, 0, len(raw)):
             raise LogDamaged(f"the message at {message.offset} has a wrong CRC")
@@ -172,7 +182,7 @@ class Rewriter:
 
 
 def unwrap_old(message: LegacyMessage) -> list[Record]:
-    """The records of an old message. Raises `LogDamaged`."""
+    """The records of a message of magic 0 or 1. Raises `LogDamaged`."""
     try:
         return unwrap(message, limit=MAX_INFLATED)
     except CorruptRecord as error:
@@ -180,7 +190,7 @@ def unwrap_old(message: LegacyMessage) -> list[Record]:
 
 
 def _cut_out(payload: Buffer, header: BatchHeader, columns: KeyColumns, kept: list[int]) -> Kept:
-    """The batch with the records `kept`, whose bytes stay as they are."""
+    """Build a batch of only the records at the indexes `kept`, without re-encoding them."""
     ends = columns.ends
     parts = []
     with memoryview(payload) as view:
@@ -204,14 +214,14 @@ def _cut_out(payload: Buffer, header: BatchHeader, columns: KeyColumns, kept: li
 
 
 def _largest(header: BatchHeader, timestamps: list[int]) -> int:
-    """The largest timestamp of what is left, within 64 bits whatever its deltas are."""
+    """The max timestamp of a filtered batch, capped in case a record's delta overflows 64 bits."""
     if header.log_append_time:
         return header.max_timestamp
     return min(max(timestamps), _MAX_LONG)
 
 
 def _modern(message: LegacyMessage, records: list[Record], horizon: int) -> Kept:
-    """Old records as a batch of magic 2, as Kafka converts them while it cleans."""
+    """Convert records of magic 0 or 1 to a batch of magic 2, as Kafka's cleaner does."""
     first, last = records[0].offset, records[-1].offset
     append_time = message.magic == 1 and bool(message.attributes & APPEND_TIME_BIT)
     built = build_batch(

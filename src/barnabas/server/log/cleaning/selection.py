@@ -9,9 +9,11 @@ from barnabas.server.config.log_config import LogConfig
 
 
 class SegmentState(NamedTuple):
-    """`largest` timestamp (the time of the file when it has none) is set with a
-    `min.compaction.lag.ms` only, the timestamp of the `first` batch with a `max.compaction.lag.ms`
-    only; -1 otherwise.
+    """The facts about one segment that the selection needs.
+
+    `largest` is its largest timestamp, or its file's modification time if it has none. It is set
+    only with a `min.compaction.lag.ms`. `first` is the timestamp of its first batch, and is set
+    only with a `max.compaction.lag.ms`. An unset field is -1.
     """
 
     base: int
@@ -21,9 +23,11 @@ class SegmentState(NamedTuple):
 
 
 class LogState(NamedTuple):
-    """One compacted log. `stable`: everything below is decided, committed and durable.
+    """A snapshot of one compacted log.
 
-    `segments`: all of them, the active one last. `checkpoint`: what an earlier cleaning noted.
+    `segments` lists all segments, with the active one last. Below the offset `stable`, all records
+    are committed and durable, and no transaction is open. `checkpoint` is the offset at which the
+    previous cleaning ended.
     """
 
     segments: Sequence[SegmentState]
@@ -35,20 +39,20 @@ class LogState(NamedTuple):
 
 
 class Candidate(NamedTuple):
-    """A log's dirty range and its size."""
+    """The range of a log that could be compacted, and how urgent that is."""
 
     first_dirty: int
     first_uncleanable: int
     ratio: float
-    """Cleanable bytes of all that would be read."""
+    """The dirty ratio: `cleanable` divided by all the bytes that a cleaning would read."""
     overdue_ms: int
     """How long its oldest dirty records have waited beyond `max.compaction.lag.ms`."""
     cleanable: int = 0
-    """Bytes."""
+    """The size of the dirty segments that may be cleaned, in bytes."""
 
 
 def first_dirty(facts: LogState) -> int:
-    """Where the last cleaning ended; the log start when that lies outside of the log."""
+    """The offset at which the last cleaning ended, or the log start if that is outside the log."""
     checkpoint = facts.start if facts.checkpoint is None else facts.checkpoint
     return checkpoint if facts.start <= checkpoint <= facts.end else facts.start
 
@@ -60,12 +64,12 @@ def judge(facts: LogState, now_ms: int) -> Candidate | None:
 
 
 def is_ready(found: Candidate, config: LogConfig) -> bool:
-    """Whether it is dirty enough, or has waited long enough."""
+    """Whether a log is dirty enough to clean, or is past its `max.compaction.lag.ms`."""
     return found.overdue_ms > 0 or found.ratio > config.min_cleanable_dirty_ratio
 
 
 def measure(facts: LogState, now_ms: int) -> Candidate | None:
-    """What there is to clean, however little; `None` when there is nothing."""
+    """The log's cleanable range, however small. None if there is nothing to clean."""
     dirty = first_dirty(facts)
     segments = facts.segments
     uncleanable = _segment_base(segments, max(dirty, _uncleanable(facts, dirty, now_ms)))
@@ -82,7 +86,7 @@ def measure(facts: LogState, now_ms: int) -> Candidate | None:
 
 
 def filthiest(candidates: Iterable[Candidate]) -> Candidate | None:
-    """The one with the highest share of dirty bytes, the first of equals."""
+    """The candidate with the highest dirty ratio. In a tie, the first."""
     return max(candidates, key=lambda one: one.ratio, default=None)
 
 
@@ -105,11 +109,11 @@ def _waited(facts: LogState, dirty: int, now_ms: int) -> int:
 
 
 def _dirty_closed(facts: LogState, dirty: int) -> list[SegmentState]:
-    """The dirty segments but the active one."""
+    """The dirty segments, except for the active segment."""
     segments = facts.segments
     return [one for at, one in enumerate(segments[:-1]) if segments[at + 1].base > dirty]
 
 
 def _segment_base(segments: Sequence[SegmentState], offset: int) -> int:
-    """Base of the segment that holds `offset`: it is cleaned as a whole or not at all."""
+    """The base offset of the segment that holds `offset`. Only whole segments are cleaned."""
     return max((one.base for one in segments if one.base <= offset), default=segments[0].base)

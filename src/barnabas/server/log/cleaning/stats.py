@@ -16,22 +16,22 @@ class Cleaned(NamedTuple):
 
 
 class CleanerStats:
-    """Covers the last check of all logs and the latest cleanings, as many as may run at once.
+    """Statistics of the last check of all logs, and of the most recent cleanings.
 
-    Times are monotonic milliseconds.
+    It remembers as many cleanings as the cleaner has threads. Times are monotonic milliseconds.
     """
 
     def __init__(self, now_ms: int) -> None:
         self.looked_ms = now_ms
-        """When it last looked for work."""
+        """When the cleaner last checked the logs."""
         self.dirtiest = 0.0
         """The highest share of cleanable bytes in a log."""
         self.overdue_ms = 0
-        """How long records had waited beyond `max.compaction.lag.ms` when something was cleaned."""
+        """The longest delay beyond `max.compaction.lag.ms`, at the last check that found work."""
         self.last: deque[Cleaned] = deque(maxlen=1)
 
     def looked(self, now_ms: int, dirtiest: float, overdue_ms: int | None) -> None:
-        """Record a check of all logs; `overdue_ms` applies if one was selected."""
+        """Record a check of all logs. `overdue_ms` is None if no log was due for cleaning."""
         self.looked_ms = now_ms
         self.dirtiest = dirtiest
         if overdue_ms is not None:
@@ -56,5 +56,5 @@ class CleanerStats:
 
     @property
     def fullest(self) -> float:
-        """The highest share of its memory that a map of keys took."""
+        """The highest fraction of its memory that a key-to-offset map used."""
         return max((one.summary.map_used for one in self.last), default=0.0)

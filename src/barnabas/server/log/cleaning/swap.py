@@ -1,21 +1,32 @@
-"""A cleaned group takes the place of its sources (Kafka's `LocalLog.replaceSegments`).
+"""Swaps a compacted segment in, crash-safely (Kafka's `LocalLog.replaceSegments`).
 
-1. `promote`: producer snapshots below the end of the group are deleted, then `.cleaned` becomes
-    `.swap`.
-   Until all of it is durable a start throws it away.
-2. `replace`, in memory: readers take the new segment from now on, under its `.swap` names; reads
-   under way keep the files that they have open.
-3. `retire`: the sources become `.deleted`. A start that finds `.swap` files finishes from here.
-4. `rename`, on the event loop: the new segment gets its names, between two reads of the log.
-5. `conclude`: these names are durable.
+The new segment replaces a *group* of adjacent segments, its *sources*. Its files are already
+synced, and have the suffix `.cleaned`. The swap has five steps:
 
-The directory is synced between them: each step relies on the one before. Groups are swapped from
-the oldest on, since a start throws away `.swap` files that are not below every `.cleaned`.
+1. `promote` deletes the producer snapshots below the end of the group, and renames the new files
+   from `.cleaned` to `.swap`.
+2. `replace` changes the log in memory. New reads use the new segment, under its `.swap` names.
+   Reads in progress keep the files that they have open.
+3. `retire` renames the sources to `.deleted`.
+4. `rename` gives the new files their final names. It runs on the event loop, so that it falls
+   between two reads of the log.
+5. `conclude` makes those names durable.
 
-Snapshots are deleted because one may hold an open transaction whose marker the cleaning removed. A
-replay that began there would take the producer's next transaction for a part of it, and call what
-was committed in between aborted. Without them it begins at the start of the log or behind the
-group, and is right.
+Each step relies on the renames before it, so the directory is synced after steps 1 and 3 too. After
+a crash, the next start (`startup_cleanup.py`) decides by the suffixes that it finds:
+
+- If any of the new files is still `.cleaned`, step 1 was not finished. The new files are deleted,
+  and the sources are still intact.
+- If only `.swap` files are left, the new segment is complete. The start deletes the segments that
+  it covers, and gives it its final names.
+
+Groups must be swapped oldest first, because a start discards every `.swap` file that is not below
+all `.cleaned` files.
+
+The producer snapshots are deleted because one may list an open transaction whose marker the
+compaction has removed. A replay from that snapshot would merge the transaction with the producer's
+next one, and could mark committed records as aborted. Without the snapshots, a replay begins at the
+log start or after the group, and both give the right result.
 """
 
 from __future__ import annotations
@@ -38,14 +49,14 @@ class Swap:
         self._group = group
         self._new = Segment(log.path, group.bases[0])
         self._end = log.bases[log.bases.index(group.bases[-1]) + 1]
-        """The base of the next segment: the active one is never cleaned."""
+        """The base offset of the next segment. One exists, as the active one is never cleaned."""
         self._snapshots = [offset for offset in log.snapshots if offset < self._end]
         self._unnamed = [
             s for s in names.SEGMENT_SUFFIXES if s != names.TXN_INDEX or group.has_txns
         ]
 
     def promote(self) -> None:
-        """Step 1. Raises `OSError`."""
+        """Step 1: delete stale snapshots, and rename `.cleaned` to `.swap`. Raises `OSError`."""
         path = self._new.path
         if self._snapshots:
             for offset in self._snapshots:
@@ -57,7 +68,7 @@ class Swap:
         self._disk.sync_dir(self._directory)
 
     def replace(self) -> None:
-        """Step 2, on the event loop."""
+        """Step 2: put the new segment into the log's list of segments. Call on the event loop."""
         log, group, new = self._log, self._group, self._new
         new.mark = names.SWAP
         new.size = group.size
@@ -78,7 +89,7 @@ class Swap:
         log.replaced += 1
 
     def retire(self) -> None:
-        """Step 3. Raises `OSError`."""
+        """Step 3: rename the sources to `.deleted`. Raises `OSError`."""
         disk = self._disk
         for base in self._group.bases:
             path = f"{self._directory}/{names.offset_name(base)}"
@@ -88,9 +99,10 @@ class Swap:
         disk.sync_dir(self._directory)
 
     def rename(self) -> None:
-        """Step 4, on the event loop. Raises `OSError`.
+        """Step 4: give the new files their final names. Call on the event loop. Raises `OSError`.
 
-        After `Exhausted`, run `rename_files` on the executor and call this again. Reads may fail meanwhile.
+        If it raises `Exhausted`, run `rename_files` on the executor and call this again. Reads of
+        the segment may fail meanwhile.
         """
         self._new.forget(self._log.pool)
         self.rename_files()
@@ -98,19 +110,20 @@ class Swap:
         self._log.replaced += 1
 
     def rename_files(self) -> None:
-        """Rename the files that have not been yet. Raises `OSError`."""
+        """Rename the files that still have the suffix `.swap`. Raises `OSError`."""
         path = self._new.path
-        # The log first, as at a start: an index that keeps its suffix is simply renamed there.
+        # The `.log` file goes first, as in `startup_cleanup.py`. If a crash leaves an index with
+        # the suffix, the next start only has to rename it.
         while self._unnamed:
             self._disk.rename(path + self._unnamed[0] + names.SWAP, path + self._unnamed[0])
             del self._unnamed[0]
 
     def conclude(self) -> None:
-        """Step 5. Raises `OSError`."""
+        """Step 5: make the final names durable. Raises `OSError`."""
         self._disk.sync_dir(self._directory)
 
     def remove(self) -> None:
-        """Unlink the sources, `file.delete.delay.ms` later. Raises `OSError`."""
+        """Delete the sources' files. Call it after `file.delete.delay.ms`. Raises `OSError`."""
         for base in self._group.bases:
             path = f"{self._directory}/{names.offset_name(base)}"
             for suffix in names.SEGMENT_SUFFIXES:

@@ -10,19 +10,19 @@ from barnabas.server.log.txn_index import AbortedTxn
 
 
 class CleanedTransactions:
-    """The open transactions at the cleaner's position.
+    """Tracks which transactions are open, as the cleaner reads a log in order.
 
-    `needed` collects the aborted ones that still have batches: the entries of the new transaction
-    index.
+    `needed` collects the aborted transactions whose markers must be kept, because a batch of theirs
+    was seen. They become the entries of the new transaction index.
     """
 
     def __init__(self, aborted: Iterable[AbortedTxn]) -> None:
         self._ahead = sorted(set(aborted), key=lambda txn: txn.first_offset, reverse=True)
         self._aborted: dict[int, AbortedTxn] = {}
         self._seen: set[int] = set()
-        """Producers whose aborted transaction has shown a batch."""
+        """The producers with an open, aborted transaction of which a batch has been seen."""
         self._committed: set[int] = set()
-        """Producers whose transaction, not aborted, has shown a batch."""
+        """The producers with an open transaction that is not aborted and has a batch."""
         self.needed: list[AbortedTxn] = []
 
     def on_data(self, header: BatchHeader) -> bool:
@@ -60,6 +60,7 @@ class CleanedTransactions:
         return False
 
     def _reach(self, offset: int) -> None:
+        """Open the aborted transactions that begin at or before `offset`."""
         ahead = self._ahead
         while ahead and ahead[-1].first_offset <= offset:
             txn = ahead.pop()
