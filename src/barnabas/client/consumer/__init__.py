@@ -1,5 +1,18 @@
 """The consumer: an engine on an event loop in its own thread, with an asyncio and a blocking API.
 
-Networking, group membership and prefetching run in the engine's thread, so heartbeats never wait for
-the application. Records are decoded in the application's thread, when it asks for them.
+Networking, group membership and prefetching run in the engine's thread, so heartbeats never wait
+for the application. Records are decoded in the application's thread, when the application requests
+them.
+
+```
+application's thread   api, blocking ──► record_reader ──► unpacking, records, decoding
+                             │ calls           ▲ batches, through Engine.ready
+engine's thread           running ────────► engine ──► member, commits ──► coordinator
+                                               └─────► fetching.fetcher, offset_reset
+both threads           subscription_state
+```
+
+Begin with `engine`. Then read `subscription_state` for the offsets that each partition has, and
+`commits` for which of them is committed when. The protocols' state machines are in the packages
+`fetching` and `membership`, and `Consumer.process` is in `processing`.
 """

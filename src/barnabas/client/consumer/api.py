@@ -50,7 +50,7 @@ class Consumer(ConsumerBase[K, V]):
     """Reads topics, alone or as a member of a group. Use it from one task at a time.
 
     Network I/O and heartbeats run in their own thread, so a handler may block the event loop. If
-    its partitions were reassigned meanwhile, its commit is refused.
+    the consumer's partitions are reassigned in the meantime, its commit is refused.
 
     With `enable_auto_commit`, processed events are committed periodically, at a rebalance and on
     close. An event counts as processed when you request the next one, or when the `async with`
@@ -107,8 +107,9 @@ class Consumer(ConsumerBase[K, V]):
         return self
 
     async def stop(self, *, finished: bool = True) -> None:
-        """Auto-commit, leave the group (static members stay) and disconnect. A second call does
-        nothing.
+        """Auto-commit, leave the group and disconnect.
+
+        A static member stays in the group. A second call does nothing.
 
         Args:
             finished: Count all returned events as processed. Pass False if handling them failed.
@@ -120,13 +121,14 @@ class Consumer(ConsumerBase[K, V]):
         if running is None or self._stopping or running.forked:
             return
         self._registered.closed()
-        if not running.thread.alive:  # the program's end has closed it
+        if not running.thread.alive:  # already closed, because the program is exiting
             self._running = None
             return
         if self._processor is not None:
             await self._processor.stopped()
         self._loop = asyncio.get_running_loop()
-        self._stopping = True  # the listener may still commit
+        # `_running` stays set for now, because the rebalance listener may still commit.
+        self._stopping = True
         work = asyncio.ensure_future(_on(running, running.close(finished=finished)))
         try:
             await asyncio.shield(work)
@@ -160,12 +162,12 @@ class Consumer(ConsumerBase[K, V]):
         return await _on(self._core(), work)
 
     def _on_change(self) -> None:
-        """Called in the engine's thread."""
-        processor = self._processor  # another thread takes it away
+        """Wake `process` and the calls that wait for records. Called in the engine's thread."""
+        processor = self._processor  # read once: another thread may set it to None
         if processor is not None:
             processor.wake()
         if self._waiters and self._loop is not None:
-            with suppress(RuntimeError):  # the loop is closed
+            with suppress(RuntimeError):  # the application's event loop is closed
                 self._loop.call_soon_threadsafe(self._wake)
 
     def _wake(self) -> None:
@@ -174,7 +176,7 @@ class Consumer(ConsumerBase[K, V]):
                 waiter.set_result(None)
 
     async def _notify(self, what: str, partitions: list[TopicPartition]) -> None:
-        """Called on the engine's loop: run the listener on the application's."""
+        """Run a listener method on the application's event loop. Called on the engine's loop."""
         if self._listener is None or self._loop is None or self._loop.is_closed():
             return
         method = getattr(self._listener, f"on_{what}", None)
@@ -186,7 +188,7 @@ class Consumer(ConsumerBase[K, V]):
     # -- records --
 
     def __aiter__(self) -> AsyncIterator[Event[K, V]]:
-        """All events, for as long as the consumer runs."""
+        """Iterate over events for as long as the consumer runs."""
         return self.events()
 
     async def events(self, *, until_end: bool = False) -> AsyncIterator[Event[K, V]]:
@@ -232,7 +234,7 @@ class Consumer(ConsumerBase[K, V]):
         return running
 
     async def _more_may_come(self, running: ConsumerRuntime, until_end: bool) -> bool:
-        """Nothing is ready: wait for records, unless the end is reached."""
+        """Wait for more records. With `until_end`, return False instead if the end is reached."""
         if until_end:
             await running.joining.timeout(None, lambda: self._running is running)
             if running.engine.is_at_end:
@@ -244,15 +246,16 @@ class Consumer(ConsumerBase[K, V]):
     async def get_many(
         self, max_records: int | None = None, *, timeout_ms: int | None = None, min_records: int = 1
     ) -> list[Event[K, V]]:
-        """Return the available events. Those of the previous call now count as processed.
+        """Return the available events. The events of the previous call now count as processed.
 
         Args:
             max_records: The most events to return. The default is `max.poll.records`.
             timeout_ms: How long to wait for the first event before returning an empty list. The
-                default is 1 s, from when the consumer has joined its group or has tried for 10 s.
-                Any other value but 0 also waits out the 3 s of a new group's first rebalance.
-            min_records: Wait up to `timeout_ms` for this many events, not only for the first. They
-                are gathered within `prefetch.bytes`.
+                default is 1 s, counted from when the consumer has joined its group or has tried to
+                for 10 s. A timeout that you give, unless it is 0, is extended to cover the 3 s
+                delay of a new group's first rebalance.
+            min_records: Wait up to `timeout_ms` for this many events, not only for the first. The
+                wait ends early when the waiting records fill `prefetch.bytes`.
 
         Raises:
             KafkaError: A broker refused, for example for a missing ACL.
@@ -286,7 +289,10 @@ class Consumer(ConsumerBase[K, V]):
         return events
 
     async def _ask(self, running: ConsumerRuntime, timeout_ms: int | None) -> int:
-        """Begin a call, and return its deadline. The previous events are processed now."""
+        """Begin a call that reads records, and return its deadline.
+
+        The events that were returned earlier now count as processed.
+        """
         self._raise(running)
         running.reader.finish()
         timeout_ms = await running.joining.timeout(
@@ -306,7 +312,8 @@ class Consumer(ConsumerBase[K, V]):
     ) -> Batch | None:
         """Return records of one partition as columns, without an object per record.
 
-        That is one batch as it was produced. Errors are those of `get_many`.
+        The records are from a single batch, as the producer wrote it. Errors are those of
+        `get_many`.
 
         Args:
             max_records: The most records to return.
@@ -436,13 +443,15 @@ class Consumer(ConsumerBase[K, V]):
 
     async def _wait(self, running: ConsumerRuntime, timeout_ms: int | None) -> None:
         """Wait until records are ready, or until the timeout."""
-        loop = self._loop = asyncio.get_running_loop()  # it may be another one by now
+        # The application may be on a different event loop than at its last call.
+        loop = self._loop = asyncio.get_running_loop()
         waiter: asyncio.Future[None] = loop.create_future()
         timer = None if timeout_ms is None else HostClock(loop).call_later(timeout_ms, self._wake)
         self._waiters.append(waiter)
         try:
-            running.reader.idle()  # last: it wakes the engine's thread, which needs Python's lock
-            # This catches what arrived before the waiter was added.
+            # Call `idle` last, because it wakes the engine's thread, which competes for the GIL.
+            running.reader.idle()
+            # Records or errors that arrived before the waiter was added did not wake it.
             if not (running.engine.ready or running.engine.errors or running.reader.resumed):
                 await waiter
         finally:
@@ -640,8 +649,9 @@ class Consumer(ConsumerBase[K, V]):
     async def offsets_for_times(
         self, times: Mapping[TopicPartition, int | datetime]
     ) -> dict[TopicPartition, OffsetAt]:
-        """Find the first record at or after a time. Partitions with only older records are left
-        out.
+        """Find the first record at or after a time, in each of the given partitions.
+
+        Partitions that have only older records are left out of the result.
 
         Args:
             times: A `datetime` or milliseconds since the epoch, by (topic, partition). A `datetime`
@@ -704,7 +714,7 @@ async def _called(method: Any, partitions: list[TopicPartition]) -> None:
 
 
 async def _on(running: ConsumerRuntime, work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on the engine's loop; cancelling the caller cancels it."""
+    """Run a coroutine on the engine's event loop. Cancelling the caller cancels the coroutine."""
     try:
         future = asyncio.run_coroutine_threadsafe(work, running.thread.loop)
     except RuntimeError:

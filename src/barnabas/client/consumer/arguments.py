@@ -22,18 +22,18 @@ LISTENER_METHODS = ("on_assigned", "on_revoked", "on_lost")
 
 
 def record_limit(max_records: int | None) -> int | None:
-    """`max_records`, checked. Raises `ValueError` for a limit at which no record would ever come."""
+    """Return `max_records`. Raises `ValueError` if it is below 1."""
     if max_records is not None and max_records < 1:
         raise ValueError(f"max_records must be at least 1, not {max_records}")
     return max_records
 
 
 async def no_listener() -> None:
-    """Stands for the listener of a consumer that the application has dropped."""
+    """Do nothing. Replaces the rebalance callback of a consumer that was garbage-collected."""
 
 
 class ConsumerBase(Generic[K, V]):
-    """A consumer of keys K and values V: bytes, unless there are deserializers."""
+    """The base of both consumers. Keys (K) and values (V) are bytes unless deserialized."""
 
     @overload
     def __init__(
@@ -80,17 +80,20 @@ class ConsumerBase(Generic[K, V]):
         try:
             self._begin()
         except CannotConnect as error:
-            raise error.with_traceback(None) from None  # our frames say nothing to the caller
+            raise error.with_traceback(None) from None  # hide the library's frames from the user
 
     def _begin(self) -> None:
-        """The rest of the constructor."""
+        """Do the subclass's part of the constructor."""
         raise NotImplementedError
 
     def _opened(self, running: ConsumerRuntime) -> None:
         self._running, self._registered = running, OpenConsumer(self, running)
 
     def _limit(self, max_records: int | None, min_records: int) -> int:
-        """The most records of a `get_many`. Raises `ValueError`."""
+        """Return the most records that a `get_many` call may return.
+
+        Raises `ValueError` if `max_records` or `min_records` is out of range.
+        """
         limit = record_limit(max_records) or max(min_records, self._setup.config.max_poll_records)
         if not 1 <= min_records <= limit:
             raise ValueError(f"min_records must be from 1 to max_records, not {min_records}")
@@ -112,7 +115,7 @@ class ConsumerBase(Generic[K, V]):
         else:
             consumed = running.engine.subscriptions.consumed
             for name in sorted(running.engine.subscriptions.held):
-                with suppress(NotAssigned):  # revoked meanwhile
+                with suppress(NotAssigned):  # the partition was revoked in the meantime
                     lags[name] = running.engine.lag(name)
         known = {name: lag for name, lag in lags.items() if lag is not None}
         samples = FETCH.samples(labels, records_consumed_total=consumed)

@@ -19,7 +19,7 @@ _NAMES = ["topic", "partition", "offset", "timestamp", "key", "value", "headers"
 
 
 def record_batch(batch: Batch) -> pa.RecordBatch:
-    """The types are the same for each batch, so that tables can be made of many."""
+    """Convert a batch to Arrow. The schema is always the same, so results can form one table."""
     count = len(batch)
     offsets, timestamps, keys, values = batch.buffers()
     indices = pa.repeat(pa.scalar(0, pa.int32()), count)
@@ -36,7 +36,7 @@ def record_batch(batch: Batch) -> pa.RecordBatch:
 
 
 def payload_bytes(batch: Batch) -> int:
-    """About the size of its keys, values and headers."""
+    """Return the approximate size of a batch's keys, values and headers."""
     if isinstance(records := batch._records, EncodedRecords):
         return len(records.data)
     headers = (part for pairs in batch.headers for pair in pairs for part in pair)
@@ -44,10 +44,14 @@ def payload_bytes(batch: Batch) -> int:
 
 
 def joined_column(batches: Sequence[Batch], *, keys: bool) -> pa.BinaryArray:
-    """The values, or the `keys`, of several batches. Less than 2 GiB."""
+    """Join the values of several batches into one array, or their keys if `keys` is true.
+
+    The data must total less than 2 GiB.
+    """
     arrays = []
     for is_encoded, run in groupby(batches, lambda each: isinstance(each._records, EncodedRecords)):
-        if is_encoded:  # records delimit themselves, so one call reads any number of batches
+        # Each encoded record has a length prefix, so one call can decode concatenated batches.
+        if is_encoded:
             records = [cast(EncodedRecords, each._records) for each in run]
             data, count = b"".join(r.data for r in records), sum(len(r.offsets) for r in records)
             arrays.append(_strings(packed_column(data, count, keys)).cast(pa.binary()))
@@ -70,7 +74,7 @@ def _strings(column: Column) -> Any:
 
 
 def _headers(headers: list[Headers]) -> Any:
-    """A list of (name, value) for each record."""
+    """Build the headers column, which has a list of (name, value) structs for each record."""
     ends = pa.array(accumulate(map(len, headers), initial=0), pa.int32())
     pairs = [pair for some in headers for pair in some]
     names = pa.array([name for name, _ in pairs], pa.string())

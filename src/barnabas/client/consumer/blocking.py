@@ -1,4 +1,7 @@
-"""`barnabas.sync.Consumer`: the blocking API, over the same engine."""
+"""`barnabas.sync.Consumer`: the blocking API, on the same engine as the asyncio API.
+
+`docs_from` expands each docstring of the form "As `barnabas.Consumer.method`." to the full text.
+"""
 
 from __future__ import annotations
 
@@ -63,10 +66,12 @@ def _next_batch(running: ConsumerRuntime) -> Batch | None:
 class Consumer(ConsumerBase[K, V]):
     """Reads topics, alone or as a member of a group, without asyncio.
 
-    It works like `barnabas.Consumer`, but the constructor connects. Threads may share it: each
-    event goes to one thread, and counts as processed when that thread requests more, commits or
-    closes. No commit passes the event before that, even if the thread has ended. After a fork,
-    create a new consumer.
+    It works like `barnabas.Consumer`, but the constructor connects. After a fork, create a new
+    consumer.
+
+    Threads may share a consumer. Each event goes to one thread, and counts as processed when that
+    thread requests more events, commits or closes the consumer. Until then the committed offset
+    does not move past the event, even if the thread has ended.
 
     Args:
         *what: Topic names or one compiled regular expression, and optionally a dict of settings.
@@ -85,7 +90,7 @@ class Consumer(ConsumerBase[K, V]):
     """
 
     def _begin(self) -> None:
-        """Raises `CannotConnect`."""
+        """Connect, and subscribe to the constructor's topics. Raises `CannotConnect`."""
         for name in LISTENER_METHODS:
             if inspect.iscoroutinefunction(getattr(self._listener, name, None)):
                 raise TypeError(
@@ -104,7 +109,7 @@ class Consumer(ConsumerBase[K, V]):
         )
         running.reader.before_delivery = self._holders.hold
         self._looping: Thread | None = None
-        """The thread of `for event in consumer`, if that was the last way to ask."""
+        """The thread that runs `for event in consumer`. None if the last read was another call."""
         self._opened(running)
         if self._subscription:
             try:
@@ -116,8 +121,9 @@ class Consumer(ConsumerBase[K, V]):
     # -- lifecycle --
 
     def close(self, *, finished: bool = True) -> None:
-        """Auto-commit, leave the group (static members stay) and disconnect. A second call does
-        nothing.
+        """Auto-commit, leave the group and disconnect.
+
+        A static member stays in the group. A second call does nothing.
 
         Args:
             finished: Count the events returned to this thread as processed. It is ignored in a
@@ -130,10 +136,12 @@ class Consumer(ConsumerBase[K, V]):
         if running is None or self._closing or running.forked:
             return
         self._registered.closed()
-        if running.engine.is_unattended:  # the program's end has closed it
+        if running.engine.is_unattended:  # already being closed in the background, at exit
             self._running = None
             return
-        if running.interrupted:  # the engine's thread is blocked until the signal handler returns
+        # A signal handler has interrupted code that holds the consumer's lock. The engine's thread
+        # needs that lock, so close in the background instead of waiting.
+        if running.interrupted:
             self._closing, self._running = True, None
             running.dismiss()
             running.thread.join_at_exit()
@@ -144,7 +152,8 @@ class Consumer(ConsumerBase[K, V]):
         if processor is not None:
             processor.stop()
             processor.ended.wait()
-        self._closing = True  # the listener may still commit
+        # `_running` stays set for now, because the rebalance listener may still commit.
+        self._closing = True
         try:
             if finished:
                 self._holders.release()
@@ -168,7 +177,7 @@ class Consumer(ConsumerBase[K, V]):
     def _alive(self) -> bool:
         running = self._running
         if running is not None and running.inherited:
-            running.ours()  # raises
+            running.ours()  # raises `ClientError`, since this is a forked process
         return running is not None and not self._closing
 
     def _another_loops(self) -> bool:
@@ -183,18 +192,20 @@ class Consumer(ConsumerBase[K, V]):
         return self._core().thread.call(work)
 
     def _on_change(self) -> None:
-        """Called in the engine's thread."""
+        """Wake `process` and the threads that wait for records. Called in the engine's thread."""
         self._latch.set()
-        processor = self._processor  # another thread takes it away
+        processor = self._processor  # read once: another thread may set it to None
         if processor is not None:
             processor.wake()
 
     async def _notify(self, what: str, partitions: list[TopicPartition]) -> None:
-        """Called on the engine's loop."""
+        """Run a listener method in an executor thread. Called on the engine's event loop."""
         method = getattr(self._listener, f"on_{what}", None)
         if method is not None:
             if (running := self._running) is not None:
-                running.joining.end()  # the listener may wait for the thread that reads
+                # The listener may wait for the reading thread, so that thread must not go on
+                # waiting for the join.
+                running.joining.end()
             await self._executor.run(lambda: method(partitions))
 
     # -- records --
@@ -213,7 +224,9 @@ class Consumer(ConsumerBase[K, V]):
                     if is_over:
                         return
                     continue
-                self._holders.release()  # for skipped records; iteration tracks its own position
+                # Release the commit hold that skipped records have left. Iteration needs no hold,
+                # because it tracks its own position.
+                self._holders.release()
                 try:
                     for event in running.reader.one_by_one():
                         yield event
@@ -225,7 +238,10 @@ class Consumer(ConsumerBase[K, V]):
 
     @contextmanager
     def _stopping_at_end(self, until_end: bool) -> Iterator[int]:
-        """Gives how long a loop waits for records before it looks again."""
+        """With `until_end`, limit reading to the current end offsets for the length of the block.
+
+        Yields how long (ms) an iterator should wait for records before it checks again.
+        """
         if not until_end:
             yield SLICE_MS
             return
@@ -281,14 +297,20 @@ class Consumer(ConsumerBase[K, V]):
         loops: bool = False,
         min_records: int = 1,
     ) -> G | None:
-        """Wait until `take` returns a result. Returns None on a timeout."""
+        """Mark this thread's events as processed, and wait until `take` returns a result.
+
+        Returns None on a timeout, or if the consumer is closed. `loops` is true if the caller is
+        `for event in consumer`.
+        """
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
         running.ours()
         self._registered.reads()
         with self._lock:
             if self._looping is not None and not self._looping.is_alive():
-                kept = running.reader.give_back()  # its handler may have failed half way
+                # The iterating thread has ended, perhaps halfway through its last event. Deliver
+                # that event again.
+                kept = running.reader.give_back()
                 if kept is not None:
                     self._holders.warn_of_ended_thread(self._looping, kept)
             running.reader.finish()
@@ -307,7 +329,7 @@ class Consumer(ConsumerBase[K, V]):
             running.engine.raise_errors()
             try:
                 with self._lock:
-                    if self._latch.is_set:  # else others wait for it, too
+                    if self._latch.is_set:  # keep an unset latch: other threads may wait on it
                         self._latch = Latch()
                     latch = self._latch
                     found = self._take(take, running)
@@ -319,22 +341,30 @@ class Consumer(ConsumerBase[K, V]):
             left = deadline - clock.monotonic_ms()
             if left <= 0 or not self._alive():
                 return None
-            # Batches that arrived before the latch was created are in `ready`.
+            # Batches that arrived before the latch was created did not set it, but are in `ready`.
             if not running.engine.ready and not running.engine.errors:
                 latch.wait(left / 1000)
 
     def _gather(self, running: ConsumerRuntime, records: int, deadline_ms: int) -> None:
-        """Wait for that many records. They stay in the consumer meanwhile, so no rebalance waits."""
+        """Wait until `records` records are ready, or until the deadline.
+
+        The records stay in the consumer during the wait, so a rebalance does not have to wait for
+        them to be processed.
+        """
         while (left := deadline_ms - running.ports.clock.monotonic_ms()) > 0 and self._alive():
             with self._lock:
                 if running.reader.has_at_least(records):
                     return
-                self._holders.release()  # for skipped records
+                self._holders.release()  # skipped records have left a commit hold
                 running.reader.idle()
             Latch().wait(min(left, POLL_MS) / 1000)
 
     def _take(self, take: Callable[[ConsumerRuntime], G], running: ConsumerRuntime) -> G:
-        """A thread that gets no events must not hold back commits, even for skipped or revoked ones."""
+        """Call `take`, and release this thread's commit holds if it returns no events.
+
+        The reader also sets a hold for records that it skips or finds revoked. Such a hold must not
+        block commits while the thread has nothing to process.
+        """
         try:
             found = take(running)
         except Exception:
@@ -361,8 +391,10 @@ class Consumer(ConsumerBase[K, V]):
         max_jobs_per_process: int | None = None,
         until_end: bool = False,
     ) -> None:
-        """As `barnabas.Consumer.process`. A coroutine function runs on an event loop in
-        its own thread."""
+        """As `barnabas.Consumer.process`.
+
+        A coroutine function runs on an event loop in its own thread.
+        """
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         setup = ProcessSetup(initializer, max_jobs_per_process)
@@ -459,8 +491,10 @@ class Consumer(ConsumerBase[K, V]):
     # -- offsets --
 
     def commit(self, offsets: Offsets | None = None) -> None:
-        """As `barnabas.Consumer.commit`. The default stops before the first event that another
-        thread is still handling."""
+        """As `barnabas.Consumer.commit`.
+
+        By default, the commit stops before the first event that another thread is still handling.
+        """
         processor = self._processor
         if offsets is None and processor is not None:
             asyncio.run_coroutine_threadsafe(processor.commit(), processor.loop).result()

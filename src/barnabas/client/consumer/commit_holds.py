@@ -1,4 +1,9 @@
-"""Keeps commits from passing records that another thread is still processing."""
+"""Keeps commits from passing records that another thread is still processing.
+
+Before a thread gets records of a partition, it puts a hold on the partition's current position. The
+committed offset cannot move past a hold. The thread releases its holds when it has finished the
+records.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +19,9 @@ _log = logging.getLogger("barnabas.client")
 class CommitHolds:
     """Tracks the records in progress in each thread that shares a blocking consumer.
 
-    Methods act for the calling thread. `moved` notifies the engine when a thread has finished its
-    records; `commits` is true if the consumer has a group.
+    Methods act for the calling thread. `moved` is called when a thread has finished its records of
+    a partition that is being revoked, to wake the engine. `commits` is true if the consumer has a
+    group.
     """
 
     def __init__(self, moved: Callable[[], None], *, commits: bool) -> None:
@@ -24,14 +30,17 @@ class CommitHolds:
         self._held: dict[Thread, set[AssignedPartition]] = {}
 
     def hold(self, assigned: AssignedPartition) -> None:
-        """Hold commits back: this thread is about to get the next events of `assigned`."""
+        """Put a hold on the partition's position, before this thread gets its next events."""
         thread = current_thread()
         self._held.setdefault(thread, set()).add(assigned)
         assigned.hold(thread)
 
     def release(self) -> None:
-        """Mark this thread's events as processed. Events of threads that have ended keep blocking
-        commits, because they may be unfinished."""
+        """Mark this thread's events as processed.
+
+        Threads that have ended are cleaned up too. Their events keep blocking commits, because they
+        may be unfinished.
+        """
         self._release(current_thread(), done=True)
         for thread in list(self._held):
             if not thread.is_alive():

@@ -1,4 +1,32 @@
-"""Offset commits of a consumer. They are sent one at a time, so an old one never overwrites a newer one."""
+"""Commits a consumer's offsets, and fetches the offsets that its group has committed.
+
+Each partition has a `position`, which follows the last record returned to the application, and a
+`processed` offset, which follows the last record that the application has finished (see
+`subscription_state`). The occasion decides which of them is committed:
+
+| occasion                                      | committed                                      |
+|-----------------------------------------------|------------------------------------------------|
+| `commit()`                                    | `position`                                     |
+| `commit(offsets)`                             | the given offsets, even lower ones             |
+| auto-commit, every `auto.commit.interval.ms`  | `processed`                                    |
+| auto-commit at a revocation                   | `processed`, after waiting for the application |
+| auto-commit at `unsubscribe` or on close      | `processed`                                    |
+| the partition was lost                        | nothing                                        |
+
+A normal close first marks all returned records as processed. Two cases change the table, except for
+`commit(offsets)`. While `process` runs, a commit has the first unfinished offset, and lists the
+later finished offsets in its metadata. If threads share a blocking consumer, a commit stops before
+the first record that another thread is still handling (see `commit_holds`).
+
+Three rules keep a commit from storing a wrong offset:
+
+- Commits are sent one at a time, so an old one never overwrites a newer one.
+- A commit is retried during a rebalance, but only while its partitions stay assigned without a
+  break. Otherwise it raises `CommitRefused`, because another member may have committed a later
+  offset.
+- An offset is left out if its topic was deleted and created again, because the group would skip
+  records of the new topic.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +59,7 @@ _FENCED = frozenset(
     }
 )
 _REBALANCING = frozenset({ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.STALE_MEMBER_EPOCH})
-"""Accepted once the rebalance is over, if the partition is still ours then."""
+"""Errors of a commit that can succeed after the rebalance, if its partitions are still assigned."""
 
 
 class OffsetCommitter:
@@ -52,7 +80,10 @@ class OffsetCommitter:
         self.member: Member | None = None
 
     async def commit(self, offsets: Offsets | None) -> None:
-        """Commit `offsets`, or all that was handed out. Raises `CommitRefused`, `KafkaError`."""
+        """Commit `offsets`, or if it is None, all records returned to the application.
+
+        Raises `CommitRefused` or `KafkaError`.
+        """
         async with self._lock:
             if offsets is not None:
                 await self._commit_with_retries(dict(offsets))
@@ -61,8 +92,11 @@ class OffsetCommitter:
         self._subscriptions.refuse_late()
 
     async def commit_processed(self, only: Iterable[TopicPartition] | None) -> None:
-        """Commit what the application is done with. Raises as `commit` does, but waits for no topic that is
-        not there: one that was deleted must not hold up the others."""
+        """Commit the records that the application has finished, in all partitions or `only` some.
+
+        Raises the same errors as `commit`. Unlike `commit`, it does not retry for an unknown topic,
+        because a deleted topic must not delay the commits of the others.
+        """
         async with self._lock:
             wanted = self._subscriptions.to_commit(processed_only=True)
             if only is not None:
@@ -77,7 +111,8 @@ class OffsetCommitter:
         owned = {name: find(name) for name in self._subscriptions.checked(wanted)}
 
         async def attempt() -> None:
-            # A partition that has come back may have had another owner, who committed further.
+            # A partition that was revoked and assigned again counts as lost too. Another member may
+            # have owned it in between, and committed a later offset.
             if lost := [name for name in wanted if find(name) is not owned[name]]:
                 raise CommitRefused(lost)
             self._drop_recreated(wanted)
@@ -93,7 +128,10 @@ class OffsetCommitter:
             await self._cluster.retrying(attempt)
 
     def _drop_recreated(self, wanted: dict[TopicPartition, OffsetAndMetadata]) -> None:
-        """An offset of a deleted topic would make the group skip records of its successor."""
+        """Remove from `wanted` the offsets of topics that were deleted and created again.
+
+        An offset of the old topic would make the group skip records of the new one.
+        """
         for name in list(wanted):
             assigned = self._subscriptions.find(name)
             if assigned is not None and self._cluster.metadata.recreated(
@@ -102,6 +140,11 @@ class OffsetCommitter:
                 del wanted[name]
 
     async def _attempt(self, wanted: dict[TopicPartition, OffsetAndMetadata]) -> None:
+        """Send one OffsetCommit, and remove the accepted offsets from `wanted`.
+
+        Errors that a rebalance causes are raised as COORDINATOR_LOAD_IN_PROGRESS, so that
+        `Cluster.retrying` tries again.
+        """
         member = _OUTSIDE if self.member is None else self.member.core.commits_as
         if self.member is not None and member == _OUTSIDE:
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "not in the group right now")
@@ -130,7 +173,10 @@ class OffsetCommitter:
         )
 
     def _is_still(self, member_id: str, generation: int) -> bool:
-        """Whether the member is in that generation or the next, with no other owner in between."""
+        """Whether the member is still in that generation, or in the next one.
+
+        In both cases no other member can have owned its partitions in between.
+        """
         unbroken = ((member_id, generation), (member_id, generation + 1))
         return self.member is not None and self.member.core.commits_as in unbroken
 
@@ -172,5 +218,5 @@ class OffsetCommitter:
     async def committed(
         self, names: Iterable[TopicPartition]
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """What the group has committed, for any partitions."""
+        """Fetch the group's committed offsets, whether or not the partitions are assigned here."""
         return await self._coordinator.fetch(names, _OUTSIDE)

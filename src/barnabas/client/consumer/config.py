@@ -10,7 +10,10 @@ from barnabas.client.membership.events import GroupConfig
 from barnabas.properties import reset_duration_ms
 
 SHARED_FETCH_BYTES = 4 << 20
-"""Or a quarter of prefetch.bytes, where that is less."""
+"""The bytes that all partitions share in a fetch, when `max.partition.fetch.bytes` is not set.
+
+A quarter of `prefetch.bytes` is used instead if that is less.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,10 +28,15 @@ class ConsumerConfig:
     session_timeout_ms: int = 45_000
     heartbeat_interval_ms: int = 3_000
     max_poll_interval_ms: int = 300_000
-    """What other members wait at most in a rebalance for this one. Unlike with Kafka's client a
-    long pause between polls alone ends nothing."""
+    """The longest that the other members wait for this one in a rebalance.
+
+    Unlike in Kafka's client, a long pause between polls does not by itself end the membership.
+    """
     revoke_timeout_ms: int = 30_000
-    """How long a revocation waits for what is being processed, and for the listener. Ours."""
+    """How long a revocation waits for records in progress and for the listener.
+
+    This is not a Kafka setting.
+    """
     enable_auto_commit: bool = True
     auto_commit_interval_ms: int = 5_000
     auto_offset_reset: str = "latest"
@@ -41,12 +49,18 @@ class ConsumerConfig:
     fetch_max_wait_ms: int = 500
     fetch_max_bytes: int = 50 * 1024 * 1024
     max_partition_fetch_bytes: int | None = None
-    """None: Kafka's 1 MiB, or more where few partitions share `SHARED_FETCH_BYTES`. An answer
-    costs as much Python as a megabyte of large records does."""
+    """The most bytes to fetch from one partition in one request.
+
+    None means Kafka's 1 MiB, or an equal share of `SHARED_FETCH_BYTES` if that is more. Larger
+    responses are cheaper, because each response costs as much time in Python as a megabyte of large
+    records.
+    """
     max_poll_records: int = 500
     prefetch_bytes: int = 16 * 1024 * 1024
-    """The most bytes prefetched for the application, plus one response per node. Not a Kafka
-    setting."""
+    """The most bytes prefetched for the application, plus one response per node.
+
+    This is not a Kafka setting.
+    """
     metadata_max_age_ms: int = 300_000
     request_timeout_ms: int = 30_000
     retry_backoff_ms: int = 100
@@ -78,11 +92,11 @@ class ConsumerConfig:
 
     @property
     def read_committed(self) -> bool:
-        """Whether only committed records are handed out."""
+        """Whether only committed records are returned."""
         return self.isolation_level == "read_committed"
 
     def fetching(self) -> FetchConfig:
-        """What the fetcher needs of it."""
+        """Return the settings for the fetcher."""
         given = self.max_partition_fetch_bytes
         shared = min(self.prefetch_bytes // 4, SHARED_FETCH_BYTES)
         return FetchConfig(
@@ -100,7 +114,7 @@ class ConsumerConfig:
         )
 
     def membership(self, group_id: str) -> GroupConfig:
-        """What a member needs of it."""
+        """Return the settings for a member of the group `group_id`."""
         return GroupConfig(
             group_id=group_id,
             group_instance_id=self.group_instance_id,

@@ -38,11 +38,11 @@ from barnabas.wire.partitions import TopicPartition
 Response = TypeVar("Response", bound=Message)
 _GROUP = 0
 _BY_NAME = 9
-"""From version 10 on topics go by their ids."""
+"""The highest OffsetCommit and OffsetFetch version that has topic names. Later ones use ids."""
 
 
 class Coordinator:
-    """The coordinator of one group, wherever it is."""
+    """Finds the coordinator of one group, and holds the connections to it."""
 
     def __init__(self, cluster: Cluster, group_id: str) -> None:
         self._cluster = cluster
@@ -53,12 +53,15 @@ class Coordinator:
 
     @property
     def connection(self) -> Connection | None:
-        """The open connection to it, if there is one."""
+        """The open connection to the coordinator, or None."""
         connection = self._connection
         return connection if connection is not None and not connection.closed else None
 
     async def find(self) -> Connection:
-        """Find it, and connect. Raises `KafkaError`, `ClientError`; after retriable ones try again."""
+        """Find the coordinator, and connect to it.
+
+        Raises `KafkaError` or `ClientError`. It is up to the caller to retry.
+        """
         before = self._connection
         request = FindCoordinatorRequest(key_type=_GROUP, coordinator_keys=[self.group_id])
         answer = await self._cluster.ask(request, FindCoordinatorResponse)
@@ -66,11 +69,12 @@ class Coordinator:
         if found.error_code:
             raise broker_error(found.error_code, f"group {self.group_id!r}")
         if self.connection is not None and self._connection is not before:
-            return self.connection  # found by another task meanwhile: keep its requests alive
+            # Another task has connected in the meantime. Reconnecting would fail its requests.
+            return self.connection
         self.forget()
         self._address = (found.host, found.port)
         opened = await self._open()
-        if (known := self.connection) is not None:  # another task found it meanwhile
+        if (known := self.connection) is not None:  # another task has connected meanwhile
             opened.close()
             return known
         self._connection = opened
@@ -82,13 +86,16 @@ class Coordinator:
         return await self._cluster.own_connection(*self._address)
 
     async def waiting(self) -> Connection:
-        """The connection for requests whose answers are held back. Raises `CannotConnect`."""
+        """Return the second connection, for requests whose responses the coordinator delays.
+
+        These are JoinGroup and SyncGroup. Raises `CannotConnect`.
+        """
         if self._waiting is None or self._waiting.closed:
             self._waiting = await self._open()
         return self._waiting
 
     async def answers(self) -> bool:
-        """Whether it answers a harmless request. A connection that was closed is opened again."""
+        """Whether the coordinator responds to an empty Metadata request. Reconnects if needed."""
         try:
             connection = self.connection or await self.find()
             await connection.request(MetadataRequest(topics=[]), MetadataResponse)
@@ -114,10 +121,10 @@ class Coordinator:
         member: tuple[str, int],
         instance_id: str | None,
     ) -> dict[TopicPartition, ErrorCode]:
-        """Try once to commit as `member` (id and generation), and return each partition's error
-        code.
+        """Send one OffsetCommit, and return each partition's error code.
 
-        Raises `ClientError`, and what `find` raises.
+        `member` is the member id and the generation. Raises `ClientError`, and the errors of
+        `find`.
         """
         member_id, generation = member
         request = OffsetCommitRequest(
@@ -151,8 +158,10 @@ class Coordinator:
     async def fetch(
         self, names: Iterable[TopicPartition], member: tuple[str, int]
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """What the group has committed for these partitions; those without are absent. Repeats
-        after retriable errors. Raises `KafkaError`, `ClientError`."""
+        """Fetch the group's committed offsets. Partitions without one are left out.
+
+        Retriable errors are retried. Raises `KafkaError` or `ClientError`.
+        """
         topics = [
             OffsetFetchRequestTopics(t, partition_indexes=n) for t, n in by_topic(names).items()
         ]

@@ -1,4 +1,4 @@
-"""Keys and values of events as objects, where a consumer has deserializers."""
+"""Applies a consumer's deserializers to the keys and values of events."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from barnabas.serialization.registry.schemas import RegistryError, SchemaNotFoun
 
 
 class SchemaLookupNeeded(Exception):
-    """The next record needs a request to the schema registry. Call `ask` where blocking is allowed, then
-    read the record again. Nothing was returned.
+    """Raised when the next record cannot be deserialized without a schema registry request.
+
+    The record was not returned. Call `ask` in a thread that may block, then read the record again.
     """
 
     def __init__(self, decoder: Decoder, event: Event) -> None:
@@ -24,19 +25,22 @@ class SchemaLookupNeeded(Exception):
         self._event = event
 
     def ask(self) -> None:
-        """Blocks. Raises `DeserializationError`."""
+        """Look the schema up by deserializing the record. Blocks. Raises `DeserializationError`."""
         self._decoder.decoded(self._event)
 
 
 class Decoder:
-    """What `key.deserializer` and `value.deserializer` say; a part without one stays bytes."""
+    """Applies `key.deserializer` and `value.deserializer`. Without one, that part stays bytes."""
 
     def __init__(self, key: Conversion | None, value: Conversion | None) -> None:
         self._key = key
         self._value = value
 
     def decode(self, event: Event) -> Event[Any, Any]:
-        """The event with objects. Never blocks. Raises `SchemaLookupNeeded`, `DeserializationError`."""
+        """Return the deserialized event, without blocking.
+
+        Raises `SchemaLookupNeeded` if it would have to block, and `DeserializationError`.
+        """
         if _waits(self._key, "key", event.key, event) or _waits(
             self._value, "value", event.value, event
         ):
@@ -44,7 +48,7 @@ class Decoder:
         return self.decoded(event)
 
     def decoded(self, event: Event) -> Event[Any, Any]:
-        """The event with objects. May block. Raises `DeserializationError`."""
+        """Return the deserialized event. May block. Raises `DeserializationError`."""
         topic, partition, offset, timestamp, key, value, headers = event
         return Event(
             topic,
@@ -66,7 +70,7 @@ class Decoder:
 
 
 class _Function:
-    """Runs in a thread, or in a process: it can be pickled."""
+    """Deserializes an event, then calls the handler. It can be pickled, to run in a process."""
 
     def __init__(self, decoder: Decoder, handler: Callable[[Event[Any, Any]], Any]) -> None:
         self._decoder = decoder
@@ -105,6 +109,7 @@ def _part(conversion: Conversion, part: Part, data: bytes, event: Event) -> Any:
             event.offset,
             part,
             data,
-            # Anything else that a registry refuses, such as a password, is not the record's fault.
+            # A registry error other than an unknown schema, such as a wrong password, is not the
+            # record's fault.
             retriable=isinstance(error, RegistryError) and not isinstance(error, SchemaNotFound),
         ) from error

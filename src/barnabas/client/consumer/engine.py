@@ -1,6 +1,33 @@
 """The consumer's engine: assignment, positions, prefetching and auto-commit, on one event loop.
 
-Methods run on that loop unless their docstring says otherwise. The application's thread reads `ready`.
+The engine connects the group member (`member`), the fetcher (`fetching`) and the committer
+(`commits`). Its methods run on its own event loop, unless their docstring says otherwise. The
+application's thread takes batches from the `ready` queue, and errors from `errors`.
+
+A partition goes through these states, which `SubscriptionState` stores:
+
+| state    | represented by                  | records          | commits  |
+|----------|---------------------------------|------------------|----------|
+| starting | in `held`, position `UNKNOWN`   | none yet         | accepted |
+| reading  | in `held`                       | returned         | accepted |
+| closing  | in `closing`, `token` is None   | no more returned | accepted |
+| gone     | in neither, `gone` is set       | no more returned | refused  |
+
+- `assign` (from the group) and `use` (from the application) add a starting partition. Reading
+  begins at the committed offset, or else where `auto.offset.reset` says. A seek overrides both.
+- `closing` ends delivery as soon as the group revokes a partition. `revoke` then waits for the
+  application to finish its records, auto-commits and calls the listener, all within
+  `revoke.timeout.ms`. After that the partition is gone. The time limit keeps a stuck application
+  from blocking the group's rebalance.
+- `losing` makes a partition gone immediately, without a commit, because it may already have another
+  owner.
+
+`fill` moves fetched batches to `ready` until that holds `prefetch.bytes`. Each batch carries its
+partition's current `token`. A seek or a revocation changes the token, so the application's thread
+discards the stale batches, and the engine never has to remove any from the queue.
+
+A position that is out of range is reset only when the application has processed all records before
+it. The reset would otherwise discard records that were fetched but not yet returned.
 """
 
 from __future__ import annotations
@@ -42,18 +69,18 @@ from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
 RETRY_MS = 100
-"""The retry interval for partitions whose node did not respond."""
+"""The retry interval for partitions whose node did not respond, and for a failed offset reset."""
 MAX_ERRORS = 100
-"""Errors that wait for the application's next call."""
+"""The most errors that are queued for the application. Further ones are dropped."""
 MISSING_MS = 1_000
-"""How often topics are looked for that do not exist yet."""
+"""How often to look for topics that do not exist yet, and to retry a failed start offset lookup."""
 Listener: TypeAlias = Callable[[str, list[TopicPartition]], Awaitable[None]]
-"""Calls a method of the application's rebalance listener: assigned, revoked or lost."""
+"""Calls the application's rebalance listener. The string is "assigned", "revoked" or "lost"."""
 Matcher: TypeAlias = Callable[[str], bool]
 
 
 class Delivery(NamedTuple):
-    """A batch on its way to the application."""
+    """A fetched batch in the `ready` queue, with the token that its partition had then."""
 
     assigned: AssignedPartition
     token: object
@@ -61,7 +88,10 @@ class Delivery(NamedTuple):
 
 
 class Engine:
-    """One consumer. `on_change` is called whenever `ready`, `errors` or the assignment changes."""
+    """The state and the background work of one consumer.
+
+    `on_change` is called whenever `ready`, `errors` or the assignment changes.
+    """
 
     def __init__(
         self,
@@ -82,11 +112,11 @@ class Engine:
         self.started = False
         """Whether `subscribe` or `use` was ever called."""
         self.has_joined = False
-        """Whether the group has given it partitions since it subscribed, or has none to give."""
+        """Whether the first assignment since subscribing has arrived, or none can be expected."""
         self.is_unattended = False
-        """It closes without its application, whose listener is then not called."""
+        """Whether the engine is closing in the background. The listener is not called then."""
         self.taken_bytes = 0
-        """Total bytes that the application took from `ready`. Only its thread writes this."""
+        """The total bytes taken from `ready`. Only the application's thread writes this."""
         self._given_bytes = 0
         self._clock = ports.clock
         self.cluster = Cluster(ports, tuple(addresses), client)
@@ -97,7 +127,8 @@ class Engine:
         self.topics: frozenset[str] = frozenset()
         self._latest = EndsAtSubscription(self.cluster, config)
         self._ends: dict[TopicPartition, int] | None = None
-        """Set by `stop_at_end`: nothing is fetched from these offsets on."""
+        """The offsets at which reading stops. `stop_at_end` sets them, and `read_on` clears them.
+        """
         self._ends_of: object = None
         self._matcher: Matcher | None = None
         self._coordinator: Coordinator | None = None
@@ -122,7 +153,10 @@ class Engine:
         self._spawn(self._watch())
 
     async def close(self, *, finished: bool) -> None:
-        """Commit, leave, disconnect. `finished`: what the application was given is processed."""
+        """Auto-commit, leave the group and disconnect.
+
+        With `finished`, all records returned to the application count as processed.
+        """
         self._ending = True
         for assigned in (*self.subscriptions.held.values(), *self.subscriptions.closing.values()):
             if finished:
@@ -133,7 +167,7 @@ class Engine:
             await self.abandon()
 
     async def _leave(self, *, stay: bool) -> None:
-        if self.subscriptions.closing and self._member is not None:  # a rebalance is on its way
+        if self.subscriptions.closing and self._member is not None:  # a rebalance is in progress
             self.moved()
             await self._member.idle(self.config.revoke_timeout_ms)
         self.closing(frozenset(self.subscriptions.held))
@@ -170,9 +204,9 @@ class Engine:
     # -- which partitions --
 
     async def subscribe(self, topics: Iterable[str], matcher: Matcher | None) -> None:
-        """Take part in the group for these topics, or for those that `matcher` accepts."""
+        """Join the group for these topics, or for all topics that `matcher` accepts."""
         if self._member is None and self.subscriptions.held:
-            await self.unsubscribe()  # what `use` assigned
+            await self.unsubscribe()  # give up the manually assigned partitions
         self._matcher = matcher
         self.topics = frozenset(topics)
         await self.cluster.retrying(
@@ -182,7 +216,8 @@ class Engine:
         if self._member is None:
             await self._latest.look_up(self.topics)
             is_awaited = self.config.allow_auto_create_topics and bool(self.topics)
-            # With no topic that exists or is being created, there are no records to miss.
+            # If no topic exists or is being created, there are no records to miss, so calls need
+            # not wait for the join.
             self.has_joined = not is_awaited and len(self._missing(self.topics)) == len(self.topics)
         if self._member is None:
             assert self._coordinator is not None
@@ -193,7 +228,7 @@ class Engine:
         self._watch_now.set()
 
     def has_coordinator(self) -> bool:
-        """Whether it is a member of a classic group whose coordinator has been found."""
+        """Whether the consumer is in a classic group whose coordinator has been found."""
         core = None if (member := self._member) is None else member.core
         return isinstance(core, ClassicMember) and core.has_coordinator
 
@@ -216,7 +251,7 @@ class Engine:
             if self._member is not None:
                 await self._member.close()
                 self._member = self.commits.member = None
-            with suppress(CommitRefused):  # the application gave them up itself
+            with suppress(CommitRefused):  # not an error: the application gave the partitions up
                 self.subscriptions.refuse_late()
         finally:
             self._ending = False
@@ -254,9 +289,11 @@ class Engine:
                 await self.seek(offsets)
             async with within(self._clock, self.cluster.config.api_timeout_ms):
                 await self._begin(assignment)
-        except (NoOffset, TimeoutError):  # its caller seeks next; or there is no coordinator yet
+        except (NoOffset, TimeoutError):
+            # With `NoOffset`, the caller is expected to seek next. A timeout means that there is no
+            # coordinator yet. In both cases, keep trying in the background.
             self._spawn(self._begin_later(assignment))
-        except BaseException:  # the next call starts over
+        except BaseException:  # undo the assignment, so that the next call starts over
             self.subscriptions.end(assigned.name for assigned in assignment)
             raise
 
@@ -297,7 +334,7 @@ class Engine:
             return
         await self.cluster.refresh(None)
         if self._matcher is not matcher:
-            return  # it is subscribed to something else by now
+            return  # the subscription changed during the refresh
         hidden, states = self.config.exclude_internal_topics, self.cluster.metadata.topics.values()
         self.topics = frozenset(
             state.name
@@ -306,7 +343,10 @@ class Engine:
         )
 
     def _report_denied_topics(self) -> None:
-        """The group gives a member no partitions of a topic that it may not see, and no error."""
+        """Report an error for each subscribed topic that the consumer is not authorized to see.
+
+        The group reports no error for such a topic. It just assigns none of its partitions.
+        """
         for name in sorted(self.topics):
             state = self.cluster.metadata.topics.get(name)
             if state is not None and state.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -315,7 +355,7 @@ class Engine:
     # -- callbacks of the group member (`member.Owner`) --
 
     def closing(self, partitions: Partitions) -> None:
-        """Hand out nothing more of these."""
+        """Stop fetching and returning records of these partitions. Commits are still accepted."""
         self.subscriptions.close(partitions)
         for name in partitions:
             self._fetcher.drop(*name)
@@ -330,12 +370,16 @@ class Engine:
         self._on_change()
 
     async def assign(self, partitions: Partitions) -> None:
-        """Start at the committed offsets. The listener is called first, and may seek."""
-        if self._ending:  # the listener would never get the matching revocation
+        """Add these partitions, and start reading them at the committed offsets.
+
+        The listener is called first, and may seek.
+        """
+        if self._ending:  # closing or unsubscribing: no `on_revoked` would follow
             return
         self.subscriptions.counters.rebalances += 1
         assignment = self.subscriptions.begin(partitions)
-        # Under KIP-848, and while topics are being created, a first assignment is often empty.
+        # An empty assignment does not always complete the join. Under KIP-848, and while topics are
+        # being created, the partitions often follow in a later one.
         is_final = self.config.group_protocol == "classic" and not self._missing(self.topics)
         self.has_joined |= bool(partitions) or is_final
         await self._notify("assigned", partitions)
@@ -346,14 +390,17 @@ class Engine:
             self._spawn(self._begin_later(assignment))
 
     async def revoke(self, partitions: Partitions) -> None:
-        """Wait a limited time for the application to finish its records, commit, and call the
-        listener."""
-        self.closing(partitions)  # again: `assign` may have run since the first call
+        """Give these partitions up: wait for records in progress, auto-commit, call the listener.
+
+        All of it is limited to `revoke.timeout.ms`.
+        """
+        # The member has called `closing` already, but a queued `assign` may have run since then.
+        self.closing(partitions)
         await self._release(partitions, wait_for_records=True)
 
     async def lose(self, partitions: Partitions) -> None:
         """Drop these partitions and call the listener's `on_lost`."""
-        self.losing(partitions)  # as in `revoke`
+        self.losing(partitions)  # called again, for the same reason as `closing` in `revoke`
         await self._notify("lost", partitions)
 
     def failed(self, error: Exception) -> None:
@@ -364,12 +411,12 @@ class Engine:
         self._on_change()
 
     def ended(self, error: Exception) -> None:
-        """Every call of the application raises it from now on."""
+        """Record a fatal error. From now on, `raise_errors` always raises."""
         self.fatal = error
         self.failed(error)
 
     def raise_errors(self) -> None:
-        """Raise the next queued error, or the fatal one. For the application's thread."""
+        """Raise the next queued error, or the fatal one. Called in the application's thread."""
         if self.errors:
             raise self.errors.popleft()
         if self.fatal is not None:
@@ -385,7 +432,7 @@ class Engine:
             async with within(self._clock, limit):
                 await self._listener(what, sorted(partitions))
         except TimeoutError:
-            pass  # the application is busy with something else
+            pass  # the listener did not finish in time: continue without it
         except Exception as error:
             self.failed(error)
 
@@ -412,8 +459,11 @@ class Engine:
         return max(deadline - self._clock.monotonic_ms(), 1)
 
     async def _until_idle(self, partitions: Partitions, deadline: int) -> None:
-        """Wait until the application has finished its records of these partitions, or they are
-        lost."""
+        """Wait until the application has finished its records of these partitions.
+
+        The wait also ends at the deadline, when the partitions are lost, or when the consumer
+        closes or unsubscribes.
+        """
         timer = self._clock.call_later(self._left(deadline), self._moved.set)
         try:
             while self._clock.monotonic_ms() < deadline and not self._ending:
@@ -454,7 +504,7 @@ class Engine:
                 continue
             known = committed.get(assigned.name)
             if assigned.position != UNKNOWN:
-                continue  # it was sought meanwhile, and is fetched already
+                continue  # a seek has set the position and started fetching
             self._move(assigned, found[assigned.name] if known is None else known.offset)
             if known is not None:
                 assigned.committed, assigned.leader_epoch = known.offset, known.leader_epoch
@@ -468,7 +518,7 @@ class Engine:
         self._fetcher.core.pause(assigned.name, assigned.paused)
 
     def _move(self, assigned: AssignedPartition, offset: int) -> None:
-        """Set the position, in the topic that has the name now."""
+        """Set the position, and tie it to the topic's current id."""
         assigned.move(offset)
         assigned.topic_id = self.cluster.metadata.topic_id(assigned.name[0])
 
@@ -484,7 +534,7 @@ class Engine:
                 return
 
     def assigned_partition(self, name: TopicPartition) -> AssignedPartition:
-        """An assigned partition. Raises `NotAssigned`."""
+        """Return the state of an assigned partition. Raises `NotAssigned`."""
         assigned = self.subscriptions.held.get(name)
         if assigned is None:
             raise NotAssigned(f"{name[0]}-{name[1]} is not assigned")
@@ -501,8 +551,11 @@ class Engine:
         self.fill()
 
     async def pause(self, names: Iterable[TopicPartition], paused: bool) -> None:
-        """Stop or resume fetching these partitions. Nothing fetched is discarded: a reader of `ready`
-        keeps the batches of a paused partition for later. Raises `ValueError` if one is not assigned."""
+        """Pause or resume these partitions. Raises `ValueError` if one is not assigned.
+
+        Fetched batches are not discarded. The code that reads `ready` sets them aside until the
+        partition is resumed.
+        """
         for assigned in [self.assigned_partition(name) for name in names]:
             assigned.pause(paused)
             self._fetcher.core.pause(assigned.name, paused)
@@ -510,25 +563,28 @@ class Engine:
         self._on_change()
 
     async def rewind(self, assignment: Iterable[AssignedPartition]) -> None:
-        """`refetch`, for callers on another thread that wait for it."""
+        """Call `refetch`. This is a coroutine so that another thread can wait for it."""
         self.refetch(assignment)
 
     def refetch(self, assignment: Iterable[AssignedPartition]) -> None:
-        """Discard what was fetched and not handed out, and fetch it again."""
+        """Discard the records that were fetched but not yet returned, and fetch them again."""
         for assigned in assignment:
             if assigned.token is None or assigned.position == UNKNOWN:
-                continue  # over, or not begun
+                continue  # revoked, or without a start offset yet
             self._fetch_from(assigned, assigned.rewind())
         self.fill()
 
     def topic_id(self, topic: str) -> str | None:
-        """A topic's id as text; None if the metadata has none. For any thread."""
+        """Return a topic's id as text, or None if it is unknown. Any thread may call this."""
         found = self.cluster.metadata.topic_id(topic)
         return to_text(found) if any(found) else None
 
     def lag(self, name: TopicPartition) -> int | None:
-        """Offsets between the position and the readable end that the last fetch reported; None before
-        the first. For any thread. Raises `ValueError` if the partition is not assigned."""
+        """Return the distance from the position to the readable end, as of the last fetch.
+
+        Returns None before the first fetch. Raises `ValueError` if the partition is not assigned.
+        Any thread may call this.
+        """
         position, end = (
             self.assigned_partition(name).position,
             self._fetcher.core.readable_end(name),
@@ -536,7 +592,7 @@ class Engine:
         return None if position < 0 or end < 0 else max(end - position, 0)
 
     async def hold(self, assigned: AssignedPartition, held: bool) -> None:
-        """Suspend or resume fetching this partition. Fetched records are kept."""
+        """Suspend or resume fetching a partition, as backpressure. Fetched records are kept."""
         if assigned.token is not None:
             self._fetcher.core.pause(assigned.name, held or assigned.paused)
             self.fill()
@@ -563,18 +619,19 @@ class Engine:
 
     @property
     def needs_reset(self) -> bool:
-        """Whether a position is out of range, which `fill` resets. For any thread."""
+        """Whether a position is out of range, so that `fill` must reset it. For any thread."""
         return bool(self._fetcher.core.out_of_range)
 
     # -- reading to the present end --
 
     async def stop_at_end(self, reader: object) -> None:
-        """Hand out only what the partitions hold now, until `reader` calls `read_on`. Raises `KafkaError`.
+        """Limit reading to the records that the partitions hold now, until `read_on(reader)`.
 
-        A partition's end is always between two batches, so no batch needs to be cut.
+        `reader` is any object that identifies the caller. An end offset is always between two
+        batches, so no batch has to be split. Raises `KafkaError`.
         """
         names = list(self.subscriptions.held) if self._member is None else []
-        for topic in sorted(self.topics):  # a rebalance may bring any of their partitions
+        for topic in sorted(self.topics):  # a rebalance may assign any of their partitions
             state = await self.cluster.topic(topic, create=self.config.allow_auto_create_topics)
             names += [(topic, index) for index in state.partitions]
         wanted = dict.fromkeys(names, LATEST)
@@ -583,7 +640,11 @@ class Engine:
         self._ends, self._ends_of = {name: each.offset for name, each in found.items()}, reader
 
     def read_on(self, reader: object) -> None:
-        """Undo `stop_at_end`. An iterator that was left may be finalized after a later one has begun."""
+        """Undo `stop_at_end`, if `reader` made the latest call of it.
+
+        The check is needed because an abandoned iterator may be finalized after a new one has
+        begun.
+        """
         if reader is not self._ends_of:
             return
         stopped = list(filter(self._has_fetched_all, self.subscriptions.held.values()))
@@ -595,7 +656,11 @@ class Engine:
 
     @property
     def is_at_end(self) -> bool:
-        """After `stop_at_end`: whether all is handed out, but for paused partitions. For any thread."""
+        """Whether all records up to the offsets of `stop_at_end` have been returned.
+
+        Paused partitions are ignored, and the result is False during a rebalance. Any thread may
+        read this.
+        """
         ends, member = self._ends or {}, self._member
         was_settled = member is None or member.is_settled
         held = list(self.subscriptions.held.values())
@@ -606,7 +671,7 @@ class Engine:
 
     @property
     def commits(self) -> OffsetCommitter:
-        """Raises `ValueError` without a group."""
+        """The offset committer. Raises `ValueError` if the consumer has no group."""
         if self._commits is None:
             raise ValueError("commits need a group.id")
         return self._commits
@@ -618,13 +683,13 @@ class Engine:
             try:
                 await self._commits.commit_processed(None)
             except (ClientError, KafkaError):
-                continue  # a rebalance is on its way; or the next time
+                continue  # for example during a rebalance: try again at the next interval
 
     def group_member(self) -> tuple[str, int]:
-        """The member id and the generation or member epoch; ("", -1) without a subscription.
+        """Return the member id and the generation or member epoch, or ("", -1) if not subscribed.
 
-        Raises `KafkaError` while out of the group: the coordinator would accept a commit without a
-        member id, with no fencing.
+        Raises `KafkaError` while the consumer is out of its group. It has no member id then, and
+        the coordinator would accept a commit without one, with no fencing.
         """
         if self._member is None:
             return "", -1
@@ -634,7 +699,10 @@ class Engine:
         return member_id, generation
 
     def group_metadata(self) -> GroupMetadata:
-        """`group_member` with the group's and the instance's id. Raises `ValueError` without a group."""
+        """Return `group_member` together with the group id and the instance id.
+
+        Raises `ValueError` if the consumer has no group.
+        """
         if self.config.group_id is None:
             raise ValueError("group_metadata() needs a group.id")
         member_id, generation = self.group_member()
@@ -645,11 +713,11 @@ class Engine:
 
     @property
     def is_full(self) -> bool:
-        """Whether `ready` holds `prefetch.bytes`. For any thread."""
+        """Whether `ready` holds at least `prefetch.bytes`. Any thread may read this."""
         return self._given_bytes - self.taken_bytes >= self.config.prefetch_bytes
 
     def fill(self) -> None:
-        """Move what was fetched to `ready`, within bounds, and fetch on."""
+        """Move fetched batches to `ready`, up to `prefetch.bytes`, and send the next fetches."""
         limit, core, added = self.config.prefetch_bytes, self._fetcher.core, 0
         try:
             while self._given_bytes - self.taken_bytes < limit:
@@ -672,7 +740,9 @@ class Engine:
             self.failed(error)
         if added:
             self._on_change()
-        now = self._clock.monotonic_ms()  # before the fetcher looks, or a pause could end unseen
+        # Read the clock before the fetcher does. Otherwise a partition's backoff could end between
+        # the two readings, and it would get neither a fetch nor a retry timer.
+        now = self._clock.monotonic_ms()
         self._fetcher.pump_soon(added)
         if not self._resetting and self.subscriptions.past(core.out_of_range):
             self._resetting = True

@@ -1,7 +1,8 @@
-"""Finds where the last N records of partitions start.
+"""Finds the offset at which the last N records of each partition start.
 
-`end - N` is too late where offsets belong to transaction markers, to aborted records, or to
-records that compaction removed. So the records are counted, in growing windows from the end.
+Starting at `end - N` can give fewer than N records, because some offsets belong to transaction
+markers, to aborted records, or to records that compaction removed. So the records are read and
+counted, in windows that grow backwards from the end.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ def last_records(
     count: int,
     ends: Mapping[TopicPartition, int] | None = None,
 ) -> Offsets:
-    """The offset of the `count`th record before each end; the log's start if it has fewer. Blocks."""
+    """Return the offset of the `count`th record before each partition's end. Blocks.
+
+    For a partition with fewer records, the result is the start of its log.
+    """
     alone = {name: value for name, value in settings.items() if not name.startswith("group.")}
     own = {"enable.auto.commit": False, "auto.offset.reset": "earliest", "fetch.max.wait.ms": 10}
     with Consumer({**alone, **own}) as consumer:
@@ -47,7 +51,7 @@ def _last_offsets(
     windows: Mapping[TopicPartition, tuple[int, int]],
     most: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, deque[int]]:
-    """The offsets of the last records in each window."""
+    """Read each window of offsets, and return the offsets of its last records, up to `most`."""
     seen: dict[TopicPartition, deque[int]] = {name: deque(maxlen=most[name]) for name in windows}
     consumer.assign(list(windows))
     for name, (start, _) in windows.items():

@@ -1,4 +1,12 @@
-"""Carries out what a member of a group decides: requests, timers, look-ups of topics."""
+"""Runs a group membership state machine: sends its requests, sets its timers, looks up topics.
+
+The state machines, called cores, are in the `membership` package and do no I/O. A shell feeds
+events to its core, and carries out the effects that the core returns. `MemberShell` handles the
+coordinator, and `Member` adds a consumer's assignment changes.
+
+Those changes are queued and passed to the `Owner` one at a time, by a separate task. A slow
+revocation therefore delays later changes, but not heartbeats.
+"""
 
 from __future__ import annotations
 
@@ -49,16 +57,16 @@ _EXPECTED_ERRORS = frozenset({ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_
 
 
 class Owner(Protocol):
-    """Works on the partitions that the member is given."""
+    """Receives a member's assignment changes and errors. The consumer's `Engine` implements it."""
 
     def closing(self, partitions: Partitions) -> None:
-        """At once: hand out nothing more of these."""
+        """Stop returning records of these partitions. Called immediately, ahead of `revoke`."""
 
     def losing(self, partitions: Partitions) -> None:
-        """These partitions were lost: refuse commits for them from now on."""
+        """Refuse commits for these lost partitions. Called immediately, ahead of `lose`."""
 
     async def assign(self, partitions: Partitions) -> None:
-        """Begin with these. Called one after the other with `revoke` and `lose`."""
+        """Start reading these partitions. Calls of `assign`, `revoke` and `lose` never overlap."""
 
     async def revoke(self, partitions: Partitions) -> None:
         """Give up these partitions, within the rebalance timeout."""
@@ -70,11 +78,11 @@ class Owner(Protocol):
         """Report an error to the application."""
 
     def ended(self, error: Exception) -> None:
-        """Membership has ended, for good."""
+        """Report the error that has permanently ended the membership."""
 
 
 class MemberShell(ABC, Generic[CoreT]):
-    """The shell of a membership core: its requests to the coordinator, and its timers."""
+    """Does the I/O for a membership state machine: requests to the coordinator, and timers."""
 
     def __init__(self, cluster: Cluster, core: CoreT, coordinator: Coordinator) -> None:
         self.core = core
@@ -85,7 +93,8 @@ class MemberShell(ABC, Generic[CoreT]):
         self._stepping = False
         self._held = 0
         self._timer: Timer | None = None
-        self._tasks: dict[asyncio.Task[None], None] = {}  # ordered, so simulated runs repeat
+        # A dict keeps the tasks in order, which makes simulated runs reproducible.
+        self._tasks: dict[asyncio.Task[None], None] = {}
 
     @abstractmethod
     def _carry_out(self, effect: Effect) -> None:
@@ -93,7 +102,7 @@ class MemberShell(ABC, Generic[CoreT]):
 
     @abstractmethod
     def _end(self, error: Exception) -> None:
-        """Membership has ended, for good."""
+        """Report the error that has permanently ended the membership."""
 
     def feed(self, event: Event) -> None:
         """Pass an event to the core, and carry out its effects."""
@@ -105,7 +114,7 @@ class MemberShell(ABC, Generic[CoreT]):
             while self._events:
                 for effect in self.core.step(self._events.popleft(), self._clock.monotonic_ms()):
                     self._do(effect)
-        except Exception as error:  # from a custom assignor: this member cannot continue
+        except Exception as error:  # a custom assignor raised: the member cannot continue
             self._events.clear()
             self._end(error)
             self._spawn(self.leave(stay=False))
@@ -114,7 +123,7 @@ class MemberShell(ABC, Generic[CoreT]):
         self._arm()
 
     async def leave(self, *, stay: bool) -> None:
-        """Leave the group; the request is sent, and its answer awaited for a moment."""
+        """Leave the group, and wait up to 5 s for the response. `stay` keeps a static member in."""
         self._events.clear()
         sends = self.core.step(Leave(stay), self._clock.monotonic_ms())
         for effect in sends:
@@ -123,7 +132,7 @@ class MemberShell(ABC, Generic[CoreT]):
                 try:
                     await connection.request(effect.request, effect.response, timeout_ms=5_000)
                 except (ClientError, KafkaError):
-                    break  # the session will run out
+                    break  # the member is removed when its session times out
 
     async def close(self) -> None:
         """Cancel the timer and all tasks."""
@@ -137,7 +146,7 @@ class MemberShell(ABC, Generic[CoreT]):
             self._timer = None
         wake = self.core.wake_ms
         if wake is not None:
-            # A timer may run a moment early.
+            # Wait at least 1 ms, because the previous timer may have fired slightly early.
             delay = max(wake - self._clock.monotonic_ms(), 1)
             self._timer = self._clock.call_later(delay, partial(self.feed, Tick()))
 
@@ -186,7 +195,11 @@ class MemberShell(ABC, Generic[CoreT]):
             await self._probe_while_held(connection, effect.token)
 
     async def _probe_while_held(self, held: Connection, token: int) -> None:
-        """A held request may take minutes, and a machine that loses power closes no connection."""
+        """Check periodically that the coordinator is alive while it delays a response.
+
+        JoinGroup and SyncGroup may take minutes, and a machine that loses power does not close its
+        connections. If the coordinator stops responding, `held` is closed, which fails the request.
+        """
         self._held = token
         while True:
             await self._clock.sleep(PROBE_MS)
@@ -208,7 +221,7 @@ class MemberShell(ABC, Generic[CoreT]):
             connection.send(
                 effect.request, effect.response, on_response, timeout_ms=effect.timeout_ms
             )
-        except KafkaError as error:  # the node has no such version
+        except KafkaError as error:  # the node supports no usable version of the request
             self.feed(CoordinatorRefused(error))
 
     def _log_result(self, request: Message, code: ErrorCode) -> None:
@@ -247,7 +260,7 @@ class MemberShell(ABC, Generic[CoreT]):
 
 
 class Member(MemberShell[Core]):
-    """A consumer's membership."""
+    """The shell of a consumer's membership. It passes assignment changes to an `Owner`."""
 
     def __init__(
         self, cluster: Cluster, core: Core, coordinator: Coordinator, owner: Owner
@@ -260,7 +273,10 @@ class Member(MemberShell[Core]):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the owner has its whole assignment, and no rebalance is under way. For any thread."""
+        """Whether the owner has applied the full assignment, and no rebalance is in progress.
+
+        Any thread may read this.
+        """
         return self.core.phase is Phase.STABLE and not self._stepping and not self._unfinished
 
     def look(self) -> None:

@@ -1,4 +1,4 @@
-"""auto.offset.reset: where to start without a committed offset, or when the position is not in the log."""
+"""Applies `auto.offset.reset`, when a partition has no committed offset or is out of range."""
 
 from __future__ import annotations
 
@@ -28,10 +28,11 @@ class NoOffset(ClientError):
 
 
 class EndsAtSubscription:
-    """Where `latest` starts in a consumer's first assignment.
+    """Remembers the end offsets at the time of subscribing, for `auto.offset.reset=latest`.
 
-    Joining a group takes seconds, or no time on the test broker. Records that are written meanwhile
-    are read on both, because the ends are looked up before `subscribe` returns.
+    Joining a group takes seconds on a real cluster, and no time on the test broker. A program
+    should read the same records on both. So the ends are looked up before `subscribe` returns, and
+    the first assignment starts at them.
     """
 
     def __init__(self, cluster: Cluster, config: ConsumerConfig) -> None:
@@ -41,7 +42,10 @@ class EndsAtSubscription:
         self._until_ms = 0
 
     async def look_up(self, topics: Iterable[str]) -> None:
-        """Note the ends, if the leaders answer soon. The metadata of `topics` must be fresh."""
+        """Look up the end offsets of `topics`, whose metadata must be fresh.
+
+        If that fails, or takes longer than `_LOOKUP_MS`, no ends are remembered.
+        """
         if self._config.auto_offset_reset != "latest":
             return
         clock, known = self._cluster.ports.clock, self._cluster.metadata.topics
@@ -54,7 +58,11 @@ class EndsAtSubscription:
                 self._ends = await _offsets(self._cluster, self._config, names, LATEST)
 
     def take(self, names: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """The starts of those of `names` that it knows. Later assignments get none."""
+        """Return the remembered start offsets of `names`, where they are known.
+
+        Only the first call gets any, and only within `_VALID_MS` of the lookup. A topic that did
+        not exist yet starts at 0.
+        """
         is_valid, self._until_ms = self._cluster.ports.clock.monotonic_ms() < self._until_ms, 0
         found = {n: 0 if n[0] in self._new_topics else self._ends.get(n, -1) for n in names}
         return {name: offset for name, offset in found.items() if is_valid and offset >= 0}
@@ -65,7 +73,10 @@ async def starts(
     config: ConsumerConfig,
     names: Sequence[TopicPartition],
 ) -> dict[TopicPartition, int]:
-    """An offset for each partition. Raises `NoOffset`, `KafkaError`, `ClientError`."""
+    """Return each partition's start offset according to `auto.offset.reset`.
+
+    Raises `NoOffset`, `KafkaError` or `ClientError`.
+    """
     if config.auto_offset_reset == "none":
         listed = ", ".join(f"{topic}-{number}" for topic, number in sorted(names))
         raise NoOffset(f"no valid offset for {listed}, and auto.offset.reset is none")
@@ -74,15 +85,20 @@ async def starts(
     if back_ms is not None:
         at = max(cluster.ports.clock.wall_ms() - back_ms, 0)
     found = await _offsets(cluster, config, names, at)
-    older = [name for name in names if found[name] < 0]  # all too old: start at the end
+    # With `by_duration`, a partition that has only older records starts at its end.
+    older = [name for name in names if found[name] < 0]
     return {**found, **(await _offsets(cluster, config, older, LATEST) if older else {})}
 
 
 async def next_starts(
     cluster: Cluster, config: ConsumerConfig, lost: Mapping[TopicPartition, Lost]
 ) -> dict[TopicPartition, int]:
-    """Like `starts`, for out-of-range positions. If an election truncated records that were already
-    read, reading continues at the truncation point, as in Java's consumer (KIP-320)."""
+    """Return the offsets at which partitions with an invalid position continue.
+
+    If a leader election truncated records that were already read, reading continues at the
+    truncation point, as in Java's consumer (KIP-320). A recreated topic is read from its start. In
+    other cases, and with `auto.offset.reset=none`, `starts` decides.
+    """
     cut = {name: each.cut_to for name, each in lost.items() if each.cut_to >= 0}
     if config.auto_offset_reset == "none":
         cut = {}
@@ -94,7 +110,7 @@ async def next_starts(
             )
             continue
         _log.warning(
-            "%s-%d was read up to %d and is cut back to %d: what is there now is read",
+            "%s-%d was read up to offset %d, but its log was truncated to %d: continuing there",
             topic,
             partition,
             read,

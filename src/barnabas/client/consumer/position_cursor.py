@@ -13,8 +13,9 @@ T = TypeVar("T")
 class PositionCursor:
     """The position within one batch: `start` before its first record, `end` after its last.
 
-    Each record takes one item of an iterator, which is atomic in CPython. Another thread stops the
-    cursor by exhausting that iterator, so both threads agree on which records were returned.
+    The cursor has an iterator with one item, a ticket, for each record. Returning a record takes a
+    ticket, which is atomic in CPython. Another thread stops the cursor by taking all remaining
+    tickets, so both threads agree on which records were returned.
     """
 
     __slots__ = ("_end", "_offsets", "_start", "_tickets", "_withdrawn")
@@ -27,7 +28,10 @@ class PositionCursor:
         self._withdrawn: list[bool] = []
 
     def admit(self, events: Iterable[T]) -> Iterator[T]:
-        """The events that pass. One that raises while it is made takes no ticket."""
+        """Wrap `events` so that each one advances the position, until the cursor is shut.
+
+        An event that fails to decode takes no ticket, so it does not advance the position.
+        """
         return compress(events, self._tickets)
 
     def passed(self) -> int:
@@ -35,8 +39,11 @@ class PositionCursor:
         return len(self._offsets) - length_hint(self._tickets) - len(self._withdrawn)
 
     def shut(self) -> None:
-        """Stop returning events. This is one atomic step: Ctrl-C between two would count the rest
-        as returned."""
+        """Stop returning events, by taking all remaining tickets.
+
+        Taking and counting them is one atomic step. If it were two, a Ctrl-C in between would count
+        the remaining events as returned.
+        """
         self._withdrawn.extend(self._tickets)
 
     def behind(self, count: int) -> int:

@@ -36,9 +36,10 @@ def offsets_at(
     firsts: Offsets,
     ends: Offsets,
 ) -> Offsets:
-    """The offset of `position` in each partition, between its first offset and its end.
+    """Return the offset of `position` in each partition, clamped to `firsts` and `ends`.
 
-    For a time, that is the first record at or after it: right for a start, but see `TimeRange`.
+    For a time, that is the first record at or after it. Timestamps need not be in order, so this
+    offset is right for the start of a `TimeRange`, but not for its end.
     """
     timestamp = position.time_ms(wall_ms())
     if timestamp is not None:
@@ -54,13 +55,13 @@ def offsets_at(
 
 
 def pinned(position: Start, now_ms: int) -> Start:
-    """A span ago as the time that it is at `now_ms`, so that all uses of it agree."""
+    """Convert a relative time, such as "an hour ago", to an absolute one, so all uses agree."""
     time = position.time_ms(now_ms)
     return position if time is None else Start(Anchor.TIME, time)
 
 
 def within(batch: Batch, times: TimeRange) -> Iterator[Batch]:
-    """The runs of records whose timestamps are in the range."""
+    """Yield each run of consecutive records whose timestamps are within `times`."""
     if times == TimeRange() or (
         times.holds(min(batch.timestamps)) and times.holds(max(batch.timestamps))
     ):
@@ -75,7 +76,7 @@ def within(batch: Batch, times: TimeRange) -> Iterator[Batch]:
 
 
 def read_ranges(consumer: Consumer, starts: Offsets, stops: Offsets) -> Generator[Batch]:
-    """The records from `starts` up to `stops`. Raises `ClientError` if a partition stalls."""
+    """Yield the records from `starts` up to `stops`. Raises `ClientError` if reading stalls."""
     reading = {name: start for name, start in starts.items() if start < stops[name]}
     if not reading:
         return
@@ -84,7 +85,7 @@ def read_ranges(consumer: Consumer, starts: Offsets, stops: Offsets) -> Generato
         progress_ms = monotonic_ms()
         while reading:
             batch = consumer.get_batch(timeout_ms=_POLL_MS)
-            # Transaction markers and aborted records move a position without giving a batch.
+            # Transaction markers and aborted records advance a position without returning a batch.
             for name in list(reading) if batch is None else [(batch.topic, batch.partition)]:
                 if name not in reading:
                     continue

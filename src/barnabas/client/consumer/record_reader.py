@@ -1,7 +1,11 @@
 """Returns prefetched records to the application, and tracks which of them are processed.
 
-All methods run in the application's thread, one caller at a time, and never wait. A record counts as
-processed when the application asks for the next one.
+All methods run in the application's thread, one caller at a time, and never wait. A record counts
+as processed when the application requests the next one.
+
+Batches are taken from `Engine.ready`, and decoded one at a time. In this file a piece is the
+decoded batch that is being returned. A batch is discarded if its token is no longer that of its
+partition, which happens after a seek or a revocation (see `subscription_state`).
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ class DecodedBatch:
 
 
 class _Backlog:
-    """What was fetched for a partition before it was paused."""
+    """The batches that were fetched for a partition before it was paused."""
 
     __slots__ = ("deliveries", "dropped", "nbytes", "piece", "token")
 
@@ -47,8 +51,8 @@ class _Backlog:
 class RecordReader:
     """Takes batches from the engine and decodes them.
 
-    `soon` runs a callback on the engine's loop. `decode` applies the deserializers; a record for which
-    it raises is not returned, and the position stays in front of it.
+    `soon` runs a callback on the engine's event loop. `decode` applies the deserializers. If it
+    raises, the record is not returned, and the position stays at that record.
     """
 
     def __init__(
@@ -68,20 +72,25 @@ class RecordReader:
         self._paused: dict[AssignedPartition, _Backlog] = {}
         self._touched: list[AssignedPartition] = []
         self.before_delivery: Callable[[AssignedPartition], None] | None = None
-        """Called before records are returned, to track which thread has them. `one_by_one` skips
-        it."""
+        """A hook that is called before records are returned, to track which thread has them.
+
+        `one_by_one` does not call it for the events that it returns.
+        """
 
     def finish(self) -> None:
-        """The application is done with all that it was given."""
+        """Mark all returned records as processed."""
         for assigned in self._touched:
-            assigned.finish()  # also after a seek, which takes the token
+            assigned.finish()  # even if a seek has replaced the token since
             if assigned.token is None:
                 self._soon(self._engine.moved)
         self._touched.clear()
 
     def give_back(self) -> AssignedPartition | None:
-        """The event that `one_by_one` gave last is not processed; its partition, if that can't hand it out
-        again. See `AssignedPartition.give_back`."""
+        """Arrange for the last event of `one_by_one` to be returned again, as it is unfinished.
+
+        Returns None on success. If the event cannot be returned again, commits stop before it, and
+        its partition is returned. See `AssignedPartition.give_back`.
+        """
         piece = self._piece
         return None if piece is None or piece.assigned.give_back(piece.token) else piece.assigned
 
@@ -92,12 +101,15 @@ class RecordReader:
             raise CommitRefused(lost)
 
     def idle(self) -> None:
-        """Nothing is ready: count skipped records as processed, and let the engine fetch more."""
+        """Count skipped records as processed, and let the engine fetch more.
+
+        Call this when no record is ready.
+        """
         self.finish()
         self._soon(self._engine.fill)
 
     def _give(self, assigned: AssignedPartition, token: object, end: int) -> bool:
-        """Hand out up to `end`; False after a seek, rewind or revocation."""
+        """Advance the position to `end`. Returns False after a seek, a rewind or a revocation."""
         if self.before_delivery is not None:
             self.before_delivery(assigned)
         if not assigned.give(token, end):
@@ -106,7 +118,7 @@ class RecordReader:
         return True
 
     def _next(self) -> DecodedBatch | None:
-        """What is handed out next, None when nothing is ready. Raises `ClientError`."""
+        """Return the batch that has the next records, or None. Raises `ClientError` if damaged."""
         while True:
             piece = self._piece
             if piece is not None:
@@ -153,7 +165,11 @@ class RecordReader:
         return backlog
 
     def _set_aside(self, delivery: Delivery) -> None:
-        """Keep a batch of a paused partition. Above prefetch.bytes in all, it is fetched again."""
+        """Keep a batch of a paused partition until the partition is resumed.
+
+        If the kept batches exceed `prefetch.bytes` in total, this partition's batches are
+        discarded, to be fetched again.
+        """
         backlog = self._backlog(delivery.assigned, delivery.token)
         backlog.deliveries.append(delivery)
         backlog.nbytes += delivery.batch.header.size
@@ -163,7 +179,10 @@ class RecordReader:
             self._soon(partial(self._engine.refetch, [delivery.assigned]))
 
     def _restore_resumed(self) -> bool:
-        """Put the records of one resumed partition back in front. False if there is none."""
+        """Put the kept batches of one resumed partition back at the front of the queue.
+
+        Returns False if no partition with kept batches has been resumed.
+        """
         for assigned, backlog in list(self._paused.items()):
             if assigned.token is not backlog.token:
                 del self._paused[assigned]
@@ -184,9 +203,10 @@ class RecordReader:
             self._soon(engine.fill)
 
     def take_batch(self, limit: int | None = None) -> Batch | None:
-        """At most `limit` records of one partition; None when nothing is ready.
+        """Return at most `limit` records of one partition, or None if none are ready.
 
-        Raises `ClientError` for damaged data, each time until the partition is sought or gone.
+        Raises `ClientError` for damaged data. Every call raises it again, until a seek or a
+        revocation discards the batch.
         """
         part = self._take_part(limit)
         if part is not None:
@@ -204,8 +224,11 @@ class RecordReader:
         return None
 
     def take(self, limit: int) -> list[Event[Any, Any]]:
-        """At most `limit` events. Raises `ClientError` when damaged data comes first, and what
-        `decode` raises for the first."""
+        """Return at most `limit` events.
+
+        Raises `ClientError` for damaged data, and the errors of `decode`. If good events precede
+        the error, they are returned, and the next call raises it.
+        """
         events: list[Event[Any, Any]] = []
         while len(events) < limit:
             try:
@@ -224,7 +247,10 @@ class RecordReader:
         return events
 
     def _decoded(self, part: Batch, decode: Decode, into: list[Event[Any, Any]]) -> None:
-        """Decode what was taken just now; what follows an error is taken back."""
+        """Deserialize the records of `part` into `into`.
+
+        If a record fails, the position is moved back to that record.
+        """
         for event in part.events():
             try:
                 into.append(decode(event))
@@ -234,11 +260,14 @@ class RecordReader:
                 raise
 
     def has_next(self) -> bool:
-        """Whether something is ready. Raises `ClientError` for damaged data."""
+        """Whether a record is ready. Raises `ClientError` for damaged data."""
         return self._next() is not None
 
     def has_at_least(self, wanted: int) -> bool:
-        """Whether this many records are ready, or no more can be, or an error waits to be raised."""
+        """Whether `wanted` records are ready.
+
+        Also True if waiting is pointless, because the prefetch queue is full or an error is queued.
+        """
         engine, piece = self._engine, self._next()
         if piece is not None:
             wanted -= len(piece.batch) - piece.batch.index(piece.assigned.position)
@@ -250,10 +279,10 @@ class RecordReader:
         return wanted <= 0 or engine.is_full or bool(engine.errors)
 
     def one_by_one(self) -> Iterator[Event[Any, Any]]:
-        """The events of the next batch. Requesting one marks the previous one as processed.
+        """Iterate over the next batch. Requesting an event marks the previous one as processed.
 
         If the iterator is dropped, a new one continues after its last event. Call `finish`
-        afterwards.
+        afterwards, to mark the last event as processed.
         """
         piece = self._next()
         if piece is None:

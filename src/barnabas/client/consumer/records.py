@@ -18,7 +18,9 @@ from barnabas.records.record import Columns, Headers, decode_columns, join, reco
 
 if TYPE_CHECKING:
     import pyarrow
-    from typing_extensions import TypeVar  # `typing` has one with defaults from Python 3.13 on only
+
+    # `typing.TypeVar` supports defaults only from Python 3.13 on.
+    from typing_extensions import TypeVar
 
     K = TypeVar("K", default=bytes)
     V = TypeVar("V", default=bytes)
@@ -32,8 +34,8 @@ else:
 class Event(NamedTuple, Generic[K, V]):
     """One record.
 
-    `timestamp` is ms since the epoch; `value` None is a tombstone. Keys and values are bytes, or the
-    results of the consumer's deserializers.
+    `timestamp` is in milliseconds since the epoch. A `value` of None is a tombstone. Keys and
+    values are bytes, or the results of the consumer's deserializers.
     """
 
     topic: str
@@ -46,8 +48,10 @@ class Event(NamedTuple, Generic[K, V]):
 
 
 class Buffers(NamedTuple):
-    """Columns without a Python object per record. `offsets`, `timestamps`: each an `array` of
-    64-bit integers."""
+    """The columns of a batch as buffers, without a Python object per record.
+
+    `offsets` and `timestamps` are each an `array` of 64-bit integers.
+    """
 
     offsets: Any
     timestamps: Any
@@ -117,7 +121,7 @@ class Batch:
 
     @cached_property
     def timestamps(self) -> list[int]:
-        """Milliseconds since the epoch."""
+        """The timestamp of each record, in milliseconds since the epoch."""
         return self._records.timestamps()
 
     @cached_property
@@ -136,7 +140,10 @@ class Batch:
         return self._records.headers()
 
     def buffers(self) -> Buffers:
-        """Offsets, timestamps, keys and values as buffers; `send_columns` takes such columns."""
+        """Return the offsets, timestamps, keys and values as buffers.
+
+        `Producer.send_columns` accepts columns of this kind.
+        """
         return self._records.buffers()
 
     def to_arrow(self) -> pyarrow.RecordBatch:
@@ -154,7 +161,7 @@ class Batch:
 
     def each(self) -> Iterator[Event]:
         """Iterate over the records as events, which are created lazily."""
-        # The caller may have changed a list that it asked for.
+        # Use the cached lists if there are any, because the caller may have modified them.
         untouched = vars(self).keys().isdisjoint(("timestamps", "keys", "values", "headers"))
         if untouched and isinstance(self._records, EncodedRecords):
             return self._records.events(self.topic, self.partition)
@@ -188,7 +195,7 @@ class Batch:
 
 
 class ListRecords:
-    """Records that were read one by one."""
+    """The records of a batch, fully decoded into one list per column."""
 
     def __init__(
         self, offsets: Sequence[int], columns: Columns, times: Callable[[Columns], list[int]]
@@ -232,7 +239,7 @@ def list_records(header: BatchHeader, data: bytes) -> ListRecords:
 
 
 class EncodedRecords:
-    """Checked records that stay bytes; a kernel reads each column when it is asked for.
+    """The records of a batch, validated but still encoded. Each column is decoded on request.
 
     Their offsets have no gaps, and their timestamps are the header's base plus their deltas.
     """
@@ -269,7 +276,10 @@ class EncodedRecords:
         return list_records(self._header, self.data)
 
     def part(self, start: int, end: int) -> ListRecords:
-        """The records from index `start` up to `end`. All are decoded, once: more parts will follow."""
+        """Return the records from index `start` up to `end`.
+
+        The whole batch is decoded and cached, because the other parts are usually requested next.
+        """
         return self._lists.part(start, end)
 
     def buffers(self) -> Buffers:
@@ -280,7 +290,7 @@ class EncodedRecords:
 
 
 def packed_column(records: bytes, count: int, keys: bool) -> Column:
-    """The values, or the `keys`, of encoded records."""
+    """Decode the values of encoded records into one column, or their keys if `keys` is true."""
     data, ends, nulls = decode_packed(records, count, keys)
     offsets = array("q", ends)
     if sys.byteorder == "big":
@@ -289,7 +299,7 @@ def packed_column(records: bytes, count: int, keys: bool) -> Column:
 
 
 def offsets_of(header: BatchHeader, deltas: Sequence[int]) -> Sequence[int]:
-    """Offsets of the records of a batch; a range, unless compaction has left gaps."""
+    """Return the offsets of a batch's records, as a `range` unless compaction has left gaps."""
     base, count = header.base_offset, len(deltas)
     if count and (deltas[0] != 0 or deltas[-1] != count - 1):
         return [base + delta for delta in deltas]
@@ -297,5 +307,5 @@ def offsets_of(header: BatchHeader, deltas: Sequence[int]) -> Sequence[int]:
 
 
 def nothing(topic: str, partition: int) -> Batch:
-    """A batch without records."""
+    """Return an empty batch."""
     return Batch(topic, partition, "", ListRecords((), Columns([], [], [], [], []), lambda _: []))

@@ -35,7 +35,7 @@ Position = int | OffsetAt | datetime
 """An offset, a result of `offsets_for_times`, or the first record at or after a time."""
 StartOffsets = Mapping[TopicPartition, Position | None]
 POLL_MS = 10
-"""How often a call looks again that waits for more than the next record."""
+"""The polling interval of calls that wait for more than the next record, as with `min_records`."""
 
 
 @runtime_checkable
@@ -43,7 +43,7 @@ class TopicPattern(Protocol):
     """A compiled regular expression, of `re` or of a library like it."""
 
     def fullmatch(self, name: str, /) -> object:
-        """None unless the whole name matches."""
+        """Return None unless the whole name matches."""
 
 
 class RebalanceListener:
@@ -79,7 +79,7 @@ class ConsumerSettings(NamedTuple):
 
 
 class ConsumerRuntime:
-    """An engine and its thread. The coroutines of this class run on that thread's loop."""
+    """An engine and its thread. The coroutines of this class run on that thread's event loop."""
 
     def __init__(
         self,
@@ -88,13 +88,13 @@ class ConsumerRuntime:
         listener: Listener,
         counters: ConsumerCounters,
     ) -> None:
-        """Start. Raises `CannotConnect`."""
+        """Start the thread and connect. Raises `CannotConnect`."""
         self.thread = LoopThread("barnabas-consumer", lambda: ClientError("the consumer is closed"))
         self._lock = RLock()
         self._counters = counters
         self._ports: HostPorts | None = None
         self.inherited = False
-        """This is a copy in a forked process: the thread and the sockets are the parent's."""
+        """Whether this is a copy in a forked process. The parent owns the thread and sockets."""
         try:
             self.engine = self.thread.call(self._open(setup, on_change, listener))
         except BaseException:
@@ -113,34 +113,42 @@ class ConsumerRuntime:
 
     @property
     def subscription(self) -> tuple[str | None, frozenset[str]]:
-        """Its group and its topics."""
+        """The consumer's group id and its subscribed topics."""
         return self.engine.config.group_id, self.engine.topics
 
     @property
     def has_read(self) -> bool:
-        """Whether it has had records."""
+        """Whether any record has been returned to the application."""
         return self.engine.subscriptions.consumed > 0
 
     @property
     def forked(self) -> bool:
-        """`inherited`, also after a fork in C that ran none of Python's hooks."""
+        """Whether this is a forked process.
+
+        Unlike `inherited`, this also detects a fork by C code, which runs none of Python's hooks.
+        """
         return self.inherited or self.thread.pid != process_id()
 
     @property
     def interrupted(self) -> bool:
-        """Whether the caller is a signal handler that holds the lock which the engine's thread needs."""
+        """Whether the caller is a signal handler that interrupted code holding the consumer's lock.
+
+        Such a caller must not wait for the engine's thread, which needs the lock too.
+        """
         return held_by_caller(self._lock)
 
     def check_started(self) -> None:
-        """Raises `RuntimeError` if an endless loop over records could never get one."""
+        """Raise `RuntimeError` if nothing was ever subscribed or assigned.
+
+        A loop over the records would otherwise wait forever.
+        """
         if not self.engine.started:
             raise RuntimeError(
                 "this consumer reads nothing: give it topics, or call subscribe() or assign()"
             )
 
     def ours(self) -> ConsumerRuntime:
-        """Return self. Raises `ClientError` in a forked process, since the parent owns the
-        records."""
+        """Return self. In a forked process raise `ClientError`: the parent owns the records."""
         if self.forked:
             raise ClientError(
                 "this consumer belongs to the process that was forked: make a new one"
@@ -148,7 +156,7 @@ class ConsumerRuntime:
         return self
 
     def soon(self, callback: Callable[[], object]) -> None:
-        """Call `callback` on the engine's loop; from any thread."""
+        """Schedule `callback` on the engine's event loop. Any thread may call this."""
         with suppress(RuntimeError):  # another thread has closed the consumer
             self.thread.soon(callback)
 
@@ -173,7 +181,7 @@ class ConsumerRuntime:
         return engine
 
     async def close(self, *, finished: bool) -> None:
-        """Commit, leave, disconnect; the thread is ended by the caller."""
+        """Auto-commit, leave the group and disconnect. The caller must then stop the thread."""
         if not self.has_read:
             self.joining.closes()
         try:
@@ -183,32 +191,32 @@ class ConsumerRuntime:
                 self._ports.close()
 
     def dismiss(self) -> None:
-        """Close in the background, without waiting. Events in hand do not count as processed."""
+        """Close in the background, without waiting. Unfinished events do not count as processed."""
         self.engine.is_unattended = True
         self.thread.end_after(self.close(finished=False))
 
     def group_member(self) -> tuple[str, int]:
-        """See `Consumer.group_member`."""
-        member = (
-            self.engine.group_member()
-        )  # first: a rejoin implies that earlier losses are recorded
+        """Implement `Consumer.group_member`."""
+        member = self.engine.group_member()
+        # Check after reading the generation. If the member has rejoined by then, the partitions
+        # that it lost earlier are already marked as lost, and the check finds them.
         self.reader.check_owned()
         return member
 
     def group_metadata(self) -> GroupMetadata:
-        """See `Consumer.group_metadata`."""
+        """Implement `Consumer.group_metadata`."""
         metadata = self.engine.group_metadata()
         self.reader.check_owned()
         return metadata
 
     @property
     def ports(self) -> HostPorts:
-        """The ports of the engine's loop."""
+        """The clock, network and other host interfaces of the engine's event loop."""
         assert self._ports is not None
         return self._ports
 
     async def subscribe(self, what: Iterable[str] | TopicPattern) -> None:
-        """See `Consumer.subscribe`. A single name is accepted too."""
+        """Implement `Consumer.subscribe`. A single name is accepted too."""
         if self.engine.config.group_id is None:
             raise ValueError("a subscription needs a group.id; use assign without one")
         if isinstance(what, TopicPattern):
@@ -225,7 +233,7 @@ class ConsumerRuntime:
         self.joining.begin()
 
     async def assign(self, partitions: list[TopicPartition] | StartOffsets) -> None:
-        """See `Consumer.assign`."""
+        """Implement `Consumer.assign`."""
         offsets = {}
         if isinstance(partitions, Mapping):
             given = {name: at for name, at in partitions.items() if at is not None}
@@ -233,12 +241,15 @@ class ConsumerRuntime:
         await self.engine.use(checked_partitions(partitions), offsets)
 
     async def seek(self, name: TopicPartition, offset: Position) -> None:
-        """See `Consumer.seek`."""
+        """Implement `Consumer.seek`."""
         await self.engine.seek(await self._offsets({checked_partition(name): offset}))
 
     async def _offsets(self, given: Mapping[TopicPartition, Position]) -> dict[TopicPartition, int]:
-        """A time after a partition's last record means its end. That is looked up first, so that a
-        record which arrives between the two requests is not skipped."""
+        """Resolve positions to offsets. A time after a partition's last record means its end.
+
+        The ends are looked up before the times, so that a record that arrives between the two
+        requests is not skipped.
+        """
         times = {name: at for name, at in given.items() if isinstance(at, datetime)}
         found: dict[TopicPartition, Position] = dict(given)
         if times:
@@ -248,25 +259,25 @@ class ConsumerRuntime:
         return {name: at.offset for name, at in checked_offsets(cast(Offsets, plain)).items()}
 
     async def pause(self, names: Iterable[TopicPartition], paused: bool) -> None:
-        """See `Consumer.pause`."""
+        """Implement `Consumer.pause` and `Consumer.resume`."""
         await self.engine.pause(checked_partitions(names), paused)
 
     async def commit(self, offsets: Offsets | None) -> None:
-        """See `Consumer.commit`."""
+        """Implement `Consumer.commit`."""
         await self.engine.commits.commit(None if offsets is None else checked_offsets(offsets))
 
     async def committed(
         self, names: Iterable[TopicPartition]
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """See `Consumer.committed`."""
+        """Implement `Consumer.committed`."""
         return await self.engine.commits.committed(checked_partitions(names))
 
     async def seek_to(self, names: Iterable[TopicPartition], at: int) -> None:
-        """Go to the beginning or the end."""
+        """Seek these partitions to `at`, which is `BEGINNING` or `END`."""
         await self.engine.seek(await self.ends(names, at))
 
     async def ends(self, names: Iterable[TopicPartition], at: int) -> dict[TopicPartition, int]:
-        """First or last offsets."""
+        """Look up the partitions' first offsets (`at` is `BEGINNING`) or end offsets (`END`)."""
         wanted = dict.fromkeys(checked_partitions(names), at)
         committed = self.engine.config.read_committed
         found = await list_offsets(self.engine.cluster, wanted, read_committed=committed)
@@ -275,7 +286,7 @@ class ConsumerRuntime:
     async def offsets_for_times(
         self, times: Mapping[TopicPartition, int | datetime]
     ) -> dict[TopicPartition, OffsetAt]:
-        """See `Consumer.offsets_for_times`."""
+        """Implement `Consumer.offsets_for_times`."""
         found = await list_offsets(
             self.engine.cluster,
             {checked_partition(name): _checked_time(at) for name, at in times.items()},
@@ -283,15 +294,18 @@ class ConsumerRuntime:
         return {name: each for name, each in found.items() if each.offset >= 0}
 
     async def partitions_for(self, topic: str) -> list[int]:
-        """See `Consumer.partitions_for`."""
+        """Implement `Consumer.partitions_for`."""
         return sorted((await self.engine.cluster.topic(topic)).partitions)
 
 
 def _checked_time(at: object) -> int:
-    """Milliseconds since the epoch. A `datetime` without a zone is local time. Raises `TypeError`,
-    `ValueError`."""
+    """Convert a time to milliseconds since the epoch. A `datetime` without a zone is local time.
+
+    Raises `TypeError` or `ValueError` for an invalid time.
+    """
     if isinstance(at, datetime):
-        return max(0, round(datetime.timestamp(at) * 1000))  # pandas' own method would assume UTC
+        # Not `at.timestamp()`: a pandas Timestamp without a zone would assume UTC.
+        return max(0, round(datetime.timestamp(at) * 1000))
     if not hasattr(at, "__index__"):
         raise TypeError(
             f"a time is a datetime, or a whole number of ms since the epoch, not {at!r}"

@@ -1,4 +1,4 @@
-"""A caller's settings for a consumer: Kafka's names in a dict, or Python's spelling as keywords."""
+"""Parses a consumer's settings, given as a dict with Kafka's names or as Python keywords."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ _BOOLEANS: Final = {"true": True, "false": False}
 def topics_and_config(
     what: Sequence[object],
 ) -> tuple[list[str] | re.Pattern[str] | None, Mapping[str, object] | None]:
-    """Positional arguments: topics, lists of topics, or one pattern; and a dict of settings.
+    """Split the constructor's positional arguments into the subscription and the settings.
 
-    Raises `TypeError` for anything else.
+    The subscription is topics, lists of topics, or one pattern, and the settings are one dict.
+    Raises `TypeError` for any other argument, and `ValueError` for any other combination.
     """
     configs = [each for each in what if isinstance(each, Mapping)]
     topics: list[str] = []
@@ -52,8 +53,10 @@ def topics_and_config(
 def consumer_settings(
     config: Mapping[str, object] | None, options: Mapping[str, object]
 ) -> ConsumerSettings:
-    """Parse a consumer's settings. Raises `ValueError`, which suggests the nearest name for an
-    unknown one."""
+    """Parse a consumer's settings.
+
+    Raises `ValueError`. For an unknown setting, the message suggests the closest name.
+    """
     kinds = {_dotted(field.name): field for field in fields(ConsumerConfig)}
     known = (*kinds, *CLIENT, *DESERIALIZERS, "bootstrap.servers")
     given = named(config, options, known, unsupported_configs.CONSUMER)

@@ -1,9 +1,31 @@
 """The partitions assigned to a consumer, their positions, and what may be committed.
 
-An `AssignedPartition` lives from assignment to revocation. The engine's
-thread creates, seeks and ends it; application threads advance `position` and `processed`. Both check
-`token` and change the position in one step, under the consumer's lock. Iteration uses a
-`PositionCursor` instead, which each of these methods stops first.
+An `AssignedPartition` exists from one assignment to its revocation. If the partition is assigned
+again, it gets a new object. It has four offsets, normally in this order:
+
+| offset      | follows the last record that was | advanced by                               |
+|-------------|----------------------------------|-------------------------------------------|
+| `committed` | committed to the group           | a successful commit                       |
+| `processed` | finished by the application      | `finish`, iteration, `publish`            |
+| `position`  | returned to the application      | `give`, iteration                         |
+| `fetched`   | queued for the application       | `Engine.fill`                             |
+
+`commits` says when `processed` is committed, and when `position`. `engine` describes the states of
+a partition.
+
+Two sides share the object. The engine's thread creates it, seeks and ends it, while application
+threads advance `position` and `processed`. These rules keep them consistent:
+
+- Each queued batch carries the `token` that its partition had at the time. A seek or a rewind
+  replaces the token, and a revocation sets it to None. A batch with an old token is never returned.
+- The token is checked and the position is changed in one step, under the consumer's lock. A seek
+  therefore cannot be overwritten by a batch that was fetched before it.
+- Iteration takes no lock per record, and advances a `PositionCursor` instead. Every method that
+  changes the position or the token first stops the cursor and reads its result.
+
+When threads share a consumer, each one puts a hold on the first offset that it has not finished.
+`to_commit` never passes a hold. If a thread ends without releasing its hold, the offset stays in
+`abandoned`, and limits commits until a seek goes back to it.
 """
 
 from __future__ import annotations
@@ -23,11 +45,11 @@ from barnabas.wire.uuids import ZERO
 T = TypeVar("T")
 Exclusive: TypeAlias = AbstractContextManager[object]
 UNKNOWN = -1
-"""No position yet."""
+"""The value of an offset that is not known yet."""
 
 
 class AssignedPartition:
-    """One assigned partition. Every offset is that of the next record."""
+    """The state of one assigned partition. Each offset names the next record, not the last one."""
 
     __slots__ = (
         "_counters",
@@ -56,23 +78,24 @@ class AssignedPartition:
         self._counters = counters or ConsumerCounters()
         self.name = name
         self.token: object | None = object()
-        """Only batches fetched under this token are delivered. None once delivery has ended."""
+        """Only batches fetched under this token are delivered. It is None once delivery has ended.
+        """
         self.gone = False
-        """Commits are refused."""
+        """Whether the partition is no longer owned, so that commits for it are refused."""
         self._position = self._processed = UNKNOWN
         self.fetched = UNKNOWN
-        """The offset after the last batch that is on its way to the application."""
+        """The offset after the last batch that was queued for the application."""
         self._cursor: PositionCursor | None = None
-        """Set during iteration, when it is more current than the two offsets above."""
+        """The cursor of a running iteration. It is ahead of `_position` and `_processed`."""
         self._holds: dict[object, int] = {}
         """The first unfinished offset of each thread that shares the consumer."""
         self.abandoned: int | None = None
         """The first offset left unfinished by a thread that has ended."""
         self.progress: OffsetAndMetadata | None = None
-        """What to commit while `process` runs."""
+        """The offset and metadata to commit while `process` runs."""
         self.committed = UNKNOWN
         self.saved: OffsetAndMetadata | None = None
-        """The last commit, as a whole."""
+        """The last commit, with its metadata and leader epoch."""
         self.leader_epoch = NO_EPOCH
         self.paused = False
         self.topic_id = ZERO
@@ -102,7 +125,7 @@ class AssignedPartition:
                 self._read_cursor()
 
     def _stop_cursor(self) -> None:
-        """Stop the iteration. Call this under the lock, before any change."""
+        """Stop the iteration, and take over its offsets. Call it under the lock before a change."""
         if self._cursor is not None:
             self._cursor.shut()
             self._read_cursor()
@@ -115,7 +138,7 @@ class AssignedPartition:
         if cursor is not None and (passed := cursor.passed()):
             self._processed, self._position = cursor.behind(passed - 1), cursor.behind(passed)
 
-    # -- the engine --
+    # -- called by the engine --
 
     def move(self, offset: int) -> None:
         """Continue at `offset`, and invalidate the fetched records."""
@@ -125,7 +148,7 @@ class AssignedPartition:
             self.progress = self.saved = None
             self._position = self._processed = offset
             if self.abandoned is not None and offset <= self.abandoned:
-                self.abandoned = None  # it will be delivered again
+                self.abandoned = None  # the abandoned record will be delivered again
             self.committed = UNKNOWN
             self.leader_epoch = NO_EPOCH
 
@@ -137,7 +160,7 @@ class AssignedPartition:
             return self._position
 
     def pause(self, paused: bool) -> None:
-        """Stop or resume handing out records. What was fetched stays valid."""
+        """Stop or resume returning records. Fetched batches stay valid."""
         with self._lock:
             self._stop_cursor()
             self.paused = paused
@@ -148,11 +171,14 @@ class AssignedPartition:
             self._stop_cursor()
             self.token = None
 
-    # -- the application --
+    # -- called by the application's threads --
 
     def give(self, token: object, end: int) -> bool:
-        """The application gets what was fetched under `token`, up to `end`. False, and nothing changes,
-        when it was sought, rewound or revoked meanwhile."""
+        """Advance the position to `end`, for records that were fetched under `token`.
+
+        Returns False, and changes nothing, if a seek, a rewind or a revocation has invalidated
+        `token`.
+        """
         with self._lock:
             self._stop_cursor()
             if self.token is not token:
@@ -163,9 +189,12 @@ class AssignedPartition:
     def iterate(
         self, token: object, events: Iterable[T], offsets: Sequence[int], end: int
     ) -> Iterator[T]:
-        """`give`, one event at a time; `end` follows the last of `offsets`. Requesting an event
-        marks the previous one as processed, and `finish` marks the last. Any other change ends the
-        iterator."""
+        """Return an iterator over `events` that advances the position one event at a time.
+
+        `offsets` are those of the events, and `end` is the position after the last one. Requesting
+        an event marks the previous one as processed, and `finish` marks the last. Any other change
+        to the partition ends the iterator.
+        """
         with self._lock:
             if self.token is not token or self.paused:
                 return iter(())
@@ -194,8 +223,11 @@ class AssignedPartition:
             self._position = self._processed
 
     def give_back(self, token: object) -> bool:
-        """Deliver the unprocessed records again. After a rewind has invalidated `token` that is
-        impossible: then block commits at them, and return False."""
+        """Move the position back, so that the unprocessed records are delivered again.
+
+        That is impossible if a rewind has invalidated `token`. In that case commits are blocked at
+        the first unprocessed record, and the result is False.
+        """
         with self._lock:
             self._stop_cursor()
             if self.token is token:
@@ -216,13 +248,16 @@ class AssignedPartition:
                 self.progress, self._processed = progress, progress.offset
 
     def hold(self, holder: object) -> None:
-        """Keep commits at the current position until `holder` releases it, even after a seek."""
+        """Keep commits from passing the current position until `holder` calls `release`.
+
+        The hold survives a seek.
+        """
         with self._lock:
             self._stop_cursor()
             self._holds[holder] = min(self._position, self._holds.get(holder, self._position))
 
     def release(self, holder: object, *, done: bool) -> None:
-        """End `holder`'s hold. Unless it is `done`, commits stay in front of its records."""
+        """End the hold of `holder`. Unless it is `done`, commits still stop before its records."""
         with self._lock:
             first = self._holds.pop(holder, None)
             if not done and first is not None:
@@ -247,7 +282,7 @@ class AssignedPartition:
 
 
 class SubscriptionState:
-    """All partitions of one consumer. Pass `lock` if two threads use them."""
+    """The assigned partitions of one consumer. Pass a `lock` if several threads use them."""
 
     def __init__(
         self, lock: Exclusive | None = None, counters: ConsumerCounters | None = None
@@ -263,7 +298,7 @@ class SubscriptionState:
 
     @property
     def consumed(self) -> int:
-        """How many records the application was given. For any thread."""
+        """How many records were returned to the application. Any thread may read this."""
         with self._lock:
             return self.counters.consumed
 
@@ -274,7 +309,7 @@ class SubscriptionState:
         return made
 
     def close(self, names: Iterable[TopicPartition]) -> list[AssignedPartition]:
-        """Hand out nothing more of these partitions."""
+        """Stop returning records of these partitions, and move them from `held` to `closing`."""
         found = []
         for name in sorted(names):
             assigned = self.held.pop(name, None)
@@ -285,7 +320,7 @@ class SubscriptionState:
         return found
 
     def end(self, names: Iterable[TopicPartition]) -> None:
-        """These partitions are gone: commits for them are refused."""
+        """Remove these partitions, and refuse commits for them from now on."""
         for name in sorted(names):
             assigned = self.held.pop(name, None) or self.closing.pop(name, None)
             if assigned is None:
@@ -296,11 +331,14 @@ class SubscriptionState:
                 self._late[name] = assigned
 
     def find(self, name: TopicPartition) -> AssignedPartition | None:
-        """The state of a partition for which commits are accepted."""
+        """Return a partition's state if commits for it are accepted, or else None."""
         return self.held.get(name) or self.closing.get(name)
 
     def past(self, lost: Mapping[TopicPartition, Lost]) -> dict[TopicPartition, Lost]:
-        """The invalid positions that may be reset, because all earlier records are processed."""
+        """Return those of the invalid positions in `lost` that are ready to be reset.
+
+        A position is ready when the application has processed all records before it.
+        """
         held = self.held
         return {
             name: at
@@ -309,8 +347,10 @@ class SubscriptionState:
         }
 
     def to_commit(self, *, processed_only: bool) -> dict[TopicPartition, OffsetAndMetadata]:
-        """The offsets that advanced since the last commit. `processed_only` excludes unfinished
-        records."""
+        """Return the offsets that have advanced since the last commit.
+
+        With `processed_only`, records that were returned but are not finished are excluded.
+        """
         found = {}
         for assigned in [*self.held.values(), *self.closing.values()]:
             wanted = assigned.to_commit(processed_only=processed_only)
@@ -321,7 +361,7 @@ class SubscriptionState:
     def checked(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata]
     ) -> Mapping[TopicPartition, OffsetAndMetadata]:
-        """`offsets`, if all of them may be committed. Raises `CommitRefused`."""
+        """Return `offsets`. Raises `CommitRefused` if one of their partitions is not owned."""
         missing = [name for name in offsets if self.find(name) is None]
         if missing:
             raise CommitRefused(missing)

@@ -1,4 +1,4 @@
-"""From the bytes of a fetched batch to its records."""
+"""Decodes the bytes of a fetched batch into a `Batch` of records."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ from barnabas.records.kernels import COMPILED
 from barnabas.records.kernels.decoding import check_records
 
 LAZY: Final = 8
-"""From this many records on, a batch is only checked at first."""
+"""A batch with at least this many records is only validated at first, and decoded on request."""
 _INT64: Final = range(-(1 << 63), 1 << 63)
 
 
 def decoded(batch: FetchedBatch, limit: int) -> Batch:
-    """Decode a fetched batch from the reader's position on; `limit` bounds the bytes.
+    """Decode a fetched batch, without the records before the fetch position.
 
-    Raises `ClientError` for damaged data.
+    `limit` is the most bytes that the batch may decompress to. Raises `ClientError` for damaged
+    data.
     """
     records = batch.read(limit, partial(_records, batch.header))
     made = Batch(batch.topic, batch.partition, batch.time_type, records)
@@ -27,7 +28,10 @@ def decoded(batch: FetchedBatch, limit: int) -> Batch:
 
 
 def _records(header: BatchHeader, data: bytes, count: int) -> Records:
-    """In plain Python a pass for each column would cost more than it saves."""
+    """Choose between decoding each column on request and decoding all records now.
+
+    Decoding on request takes one pass per column, which pays off only with the compiled kernels.
+    """
     if COMPILED and count >= LAZY and not header.log_append_time:
         lowest, highest, in_order, _ = check_records(data, count)
         base = header.base_timestamp

@@ -1,9 +1,39 @@
 """The consumer's fetch logic, without sockets and clocks.
 
-Positions advance when records are returned, so undelivered records are fetched again after a
-failure. Control batches are skipped but advance the position, as do aborted records under
-read_committed (KIP-98). Each fetch carries the epoch of the last record, so that the leader can
-report where its log diverges (KIP-320, KIP-595).
+`FetchCore` keeps a position for each partition. `wanted` lists the partitions to fetch, `received`
+takes a response, and `take_batch` returns its batches one at a time. A partition is in one of these
+states:
+
+| state       | represented by                  | ends when                                   |
+|-------------|---------------------------------|---------------------------------------------|
+| wanted      | none of the others              | a response has records or an error          |
+| buffered    | `chunk` holds the batches       | the last batch is taken                     |
+| backing off | `paused_until_ms` is after now  | that time is reached                        |
+| paused      | `paused` (a `chunk` is kept)    | the caller resumes it                       |
+| invalid     | an entry in `out_of_range`      | the caller sets a new position with `add`   |
+
+A position advances only when a batch is taken, so records that were never taken are fetched again
+after a failure. Control batches are hidden from the application but advance the position, as do
+aborted records under read_committed (KIP-98). A buffered partition is not fetched, which limits
+memory to one response per partition. A response counts only if it is for the current position,
+because a seek may have happened while the request was in flight.
+
+A position is validated by every fetch, with no separate OffsetForLeaderEpoch request. The fetch
+carries the leader epoch of the last batch taken, and the leader reports where its log diverges from
+that epoch (KIP-320, KIP-595). A position becomes invalid in three ways:
+
+- Truncation: the log diverges below the position, so records that were already read are gone. If it
+  diverges at or above the position, nothing was lost, and only the epoch is lowered.
+- OFFSET_OUT_OF_RANGE from the leader. The same error from a follower only sends the next fetch to
+  the leader, because the follower may be lagging.
+- The topic's id has changed, so the topic was deleted and created again.
+
+With `reset_out_of_range`, an invalid position is put in `out_of_range` for the caller to reset.
+Without it, the partition backs off, and `take_batch` raises OFFSET_OUT_OF_RANGE.
+
+Other errors make the partition back off for `PAUSE_MS`. If they suggest a change of leader, the
+topic is added to `stale_topics`, whose metadata the caller refreshes. Errors that are not retriable
+are also raised by `take_batch`, after all buffered batches have been taken.
 """
 
 from __future__ import annotations
@@ -25,23 +55,23 @@ from barnabas.wire.uuids import ZERO
 
 MAX_MARKER_BYTES: Final = 65_536
 PAUSE_MS: Final = 100
-"""How long a partition that can't be read is left alone."""
+"""How long a partition backs off after an error, before it is fetched again."""
 NO_EPOCH: Final = -1
 T = TypeVar("T")
 
 
 class Lost(NamedTuple):
-    """A position that is not in the log."""
+    """An invalid position: out of range, truncated, or in a topic that was recreated."""
 
     position: int
     cut_to: int = -1
-    """The offset at which an election truncated records that were already read."""
+    """The offset at which a leader election truncated records that were already read, or -1."""
     recreated: bool = False
-    """The topic was deleted and created again; `cut_to` is 0."""
+    """Whether the topic was deleted and created again. `cut_to` is 0 then."""
 
 
 class FetchedRecords(NamedTuple):
-    """Records of one batch of one partition, in order; never empty."""
+    """The decoded records of one batch, in order. There is at least one."""
 
     topic: str
     partition: int
@@ -51,10 +81,11 @@ class FetchedRecords(NamedTuple):
 
 
 class FetchedBatch(NamedTuple):
-    """A batch that was handed out undecoded, and unchecked but for its header.
+    """A batch as it was fetched. Its records are not yet decoded or checked.
 
-    `first`: where in it the reader stands. `visible`: whether its records are for the application;
-    markers and aborted records are not, but the position moves past them.
+    The batch starts at byte `at` of `data`. `first` is the offset from which its records are
+    wanted, which may be in the middle of the batch. `visible` is False for transaction markers and
+    aborted records, which the application does not get, although the position moves past them.
     """
 
     topic: str
@@ -72,13 +103,14 @@ class FetchedBatch(NamedTuple):
 
     @property
     def intact(self) -> bool:
-        """Whether it matches its CRC."""
+        """Whether the batch matches its CRC."""
         return crc_valid(self.data, self.at, self.header.size)
 
     def read(self, limit: int, decode: Callable[[bytes, int], T]) -> T:
-        """What `decode` makes of its records and their count, also of those before `first`.
+        """Check and decompress the batch, and return `decode(record bytes, record count)`.
 
-        At most `limit` bytes of them when inflated. Raises `ClientError` for damaged data.
+        The bytes include any records before `first`. `limit` is the most bytes that they may
+        decompress to. Raises `ClientError` for damaged data.
         """
         try:
             if not self.intact:
@@ -90,7 +122,7 @@ class FetchedBatch(NamedTuple):
 
 
 class _Chunk:
-    """What one response brought for one partition, and how far it was handed out."""
+    """The batches of one partition from one response that have not been taken yet."""
 
     __slots__ = ("aborted", "batches", "came_ms", "data", "open_aborts")
 
@@ -103,7 +135,7 @@ class _Chunk:
 
 
 class _Assigned:
-    """One partition's place in the log."""
+    """The fetch state of one partition."""
 
     __slots__ = (
         "chunk",
@@ -123,19 +155,19 @@ class _Assigned:
     def __init__(self, position: int, epoch: int = NO_EPOCH) -> None:
         self.position = position
         self.epoch = epoch
-        """Of the leader that took the record before it."""
+        """The leader epoch of the record before `position`."""
         self.chunk: _Chunk | None = None
         self.high_watermark = -1
         self.last_stable = -1
         self.log_start = -1
         self.moved = False
-        """Redirected to another leader, with no successful fetch since."""
+        """Whether a response has named a new leader, with no successful fetch since."""
         self.paused_until_ms = 0
         self.paused = False
         self.replica = -1
         self.replica_until_ms = 0
         self.topic_id = ZERO
-        """Of the topic that `position` is in; zero until it is known."""
+        """The id of the topic that `position` belongs to. It is zero until it is known."""
 
 
 class FetchCore:
@@ -148,9 +180,9 @@ class FetchCore:
         self._failures: deque[Exception] = deque()
         self.stale_topics: set[str] = set()
         self.out_of_range: dict[TopicPartition, Lost] = {}
-        """With `reset_out_of_range`: partitions without a valid position."""
+        """The partitions whose position is invalid. Used only with `reset_out_of_range`."""
         self.skipped = False
-        """A position moved past records that are not handed out, since the shell last looked."""
+        """Whether `take` has moved a position without returning records. The caller clears it."""
 
     def assign(self, positions: dict[TopicPartition, int]) -> None:
         """Read these partitions from these offsets; forget all others."""
@@ -160,11 +192,11 @@ class FetchCore:
     def add(
         self, name: TopicPartition, position: int, epoch: int = NO_EPOCH, topic_id: bytes = ZERO
     ) -> None:
-        """Read this partition, too, from this offset; for one that is read: go there.
+        """Start reading a partition at `position`, or seek to it if the partition is already read.
 
-        What was fetched of it is forgotten; whether it is paused is not. `epoch`: of the leader that took
-        the record before, if that is known. `topic_id`: of the topic that the offset is in; by default the
-        one that has the name at the next fetch.
+        Buffered batches are discarded, but a paused partition stays paused. `epoch` is the leader
+        epoch of the record before the position, if known. `topic_id` is the id of the topic that
+        the position belongs to. By default it is the id that the topic has at the next fetch.
         """
         before = self._assigned.get(name)
         self._assigned[name] = state = _Assigned(position, epoch)
@@ -177,7 +209,7 @@ class FetchCore:
         self.out_of_range.pop(name, None)
 
     def drop(self, name: TopicPartition) -> None:
-        """Read this partition no longer."""
+        """Stop reading this partition."""
         self._assigned.pop(name, None)
         self.out_of_range.pop(name, None)
 
@@ -190,7 +222,10 @@ class FetchCore:
                 self._ready.append(name)
 
     def same_topic(self, name: TopicPartition, topic_id: bytes, now: int) -> bool:
-        """Whether the position is one in the topic with this id. If not, it is reported as invalid."""
+        """Whether the partition's position belongs to the topic with this id.
+
+        If not, the topic was recreated, and the position is reported as invalid.
+        """
         state = self._assigned[name]
         if state.topic_id == ZERO:
             state.topic_id = topic_id
@@ -205,7 +240,7 @@ class FetchCore:
         return False
 
     def replica(self, name: TopicPartition, now: int) -> int:
-        """The node that the leader sent this reader to (KIP-392); -1: read from the leader."""
+        """Return the replica to read from, as chosen by the leader (KIP-392), or -1 if none."""
         state = self._assigned.get(name)
         if state is None or state.replica_until_ms <= now:
             return -1
@@ -216,11 +251,11 @@ class FetchCore:
         return {name: state.position for name, state in self._assigned.items()}
 
     def epoch(self, name: TopicPartition) -> int:
-        """Of the leader that took the last record before the position; -1: unknown."""
+        """Return the leader epoch of the last record before the position, or -1 if unknown."""
         return self._assigned[name].epoch
 
     def high_watermark(self, name: TopicPartition) -> int:
-        """The end of what consumers may see, from the last response; -1 before the first."""
+        """Return the high watermark in the last response, or -1 before the first response."""
         return self._assigned[name].high_watermark
 
     def readable_end(self, name: TopicPartition) -> int:
@@ -231,7 +266,7 @@ class FetchCore:
         return state.last_stable if self._config.read_committed else state.high_watermark
 
     def wanted(self, now: int) -> list[tuple[TopicPartition, int]]:
-        """Partitions that need data, with the offset to ask for."""
+        """Return the partitions that should be fetched now, each with its fetch offset."""
         return [
             (name, state.position)
             for name, state in self._assigned.items()
@@ -243,12 +278,12 @@ class FetchCore:
 
     @property
     def partition_bytes(self) -> int:
-        """How much to ask for of one partition."""
+        """The most bytes to request from one partition."""
         share = self._config.shared_fetch_bytes // max(len(self._assigned), 1)
         return max(self._config.max_partition_fetch_bytes, share)
 
     def waiting(self, now: int) -> bool:
-        """Whether a partition is left alone for a while only."""
+        """Whether a partition is backing off, and will need a fetch when the backoff ends."""
         return any(
             state.chunk is None and not state.paused and state.paused_until_ms > now
             for state in self._assigned.values()
@@ -256,7 +291,7 @@ class FetchCore:
 
     @property
     def has_data(self) -> bool:
-        """Whether `take` has something to hand out or to raise."""
+        """Whether `take` has a batch to return or an error to raise."""
         return bool(self._ready or self._failures)
 
     # -- data in --
@@ -270,17 +305,18 @@ class FetchCore:
         *,
         moved: bool = False,
     ) -> None:
-        """A response's part about one partition, asked for at `asked_offset`.
+        """Apply one partition's part of a response to a fetch from `asked_offset`.
 
-        `moved`: it named a leader that was not known yet, so there is no need to wait (KIP-951).
+        `moved` is true if the response named a leader that was not known yet (KIP-951). The
+        partition can then be fetched from that leader without a backoff.
         """
         state = self._assigned.get(name)
         if state is None or state.position != asked_offset or state.chunk is not None:
-            return  # reassigned meanwhile
+            return  # stale: the partition was dropped or repositioned since the request
         code = error_code(data.error_code)
         followed = state.replica_until_ms > now and state.replica >= 0
         if code == ErrorCode.OFFSET_OUT_OF_RANGE and followed:
-            state.replica_until_ms = 0  # the follower may be behind: the leader decides
+            state.replica_until_ms = 0  # the follower may be lagging: fetch from the leader
             return
         if code == ErrorCode.OFFSET_OUT_OF_RANGE and self._config.reset_out_of_range:
             self.out_of_range[name] = Lost(state.position)
@@ -289,13 +325,15 @@ class FetchCore:
             state.replica = data.preferred_read_replica
             state.replica_until_ms = now + self._config.replica_max_age_ms
         if code != ErrorCode.NONE:
-            if moved and not state.moved:  # repeated redirects back off
+            if moved and not state.moved:  # only the first redirect skips the backoff
                 state.moved, state.replica_until_ms = True, 0
             else:
                 self._refused(name, state, code, now)
             return
         state.moved = False
-        if data.diverging_epoch.end_offset >= state.position:  # all that was read is still there
+        # The log diverges at or after the position, so no record that was read is lost. Continue
+        # with a lower epoch.
+        if data.diverging_epoch.end_offset >= state.position:
             state.epoch = min(data.diverging_epoch.epoch, max(state.epoch - 1, NO_EPOCH))
             return
         if data.diverging_epoch.end_offset >= 0:
@@ -336,11 +374,11 @@ class FetchCore:
             )
 
     def fails(self, error: Exception) -> None:
-        """Make the next take raise this error."""
+        """Queue an error for `take` and `take_batch` to raise."""
         self._failures.append(error)
 
     def postpone(self, names: Iterable[TopicPartition], until_ms: int) -> None:
-        """Leave these partitions alone for a while: their node did not answer."""
+        """Back off these partitions until `until_ms`, because the fetch from their node failed."""
         for name in names:
             if (state := self._assigned.get(name)) is not None:
                 state.paused_until_ms = until_ms
@@ -349,9 +387,9 @@ class FetchCore:
     # -- records out --
 
     def take(self) -> FetchedRecords | None:
-        """The next batch of records, None when there are none right now.
+        """Return the decoded records of the next batch, or None if none are buffered.
 
-        Raises `KafkaError` for a partition that can't be read, `ClientError` for damaged data.
+        Raises `KafkaError` for a partition that can't be read, and `ClientError` for damaged data.
         """
         while (batch := self.take_batch()) is not None:
             if not batch.visible:
@@ -360,7 +398,7 @@ class FetchCore:
             try:
                 records = self._records(batch)
             except ClientError:
-                # The next fetch reports the error again.
+                # Move back to the damaged batch, so that the next fetch reports the error again.
                 self.add((batch.topic, batch.partition), batch.first)
                 raise
             if records:
@@ -382,9 +420,9 @@ class FetchCore:
         return records
 
     def take_batch(self) -> FetchedBatch | None:
-        """The next batch as it came, None when there is none right now.
+        """Return the next batch undecoded and advance the position, or None if none is buffered.
 
-        Raises `KafkaError` for a partition that can't be read, `ClientError` for damaged data.
+        Raises `KafkaError` for a partition that can't be read, and `ClientError` for damaged data.
         """
         while self._ready:
             name = self._ready[0]
@@ -414,7 +452,11 @@ class FetchCore:
         return None
 
     def _visible(self, chunk: _Chunk, pos: int, header: BatchHeader) -> bool:
-        """Whether a batch's records are for the application; follows aborted transactions."""
+        """Whether the application should get a batch's records.
+
+        Call it for each batch in order, because it tracks which producers have an aborted
+        transaction open.
+        """
         if header.is_control and not crc_valid(chunk.data, pos, header.size):
             raise CorruptRecord("the batch does not match its CRC")
         if self._config.read_committed:
@@ -429,7 +471,7 @@ class FetchCore:
 
 
 def _is_abort(data: Buffer, pos: int) -> bool:
-    """Whether a control batch is the marker of an aborted transaction: key version, type 0."""
+    """Whether a control batch is an abort marker. Its key is a version, then the type 0."""
     (marker,) = read_records(data, pos, limit=MAX_MARKER_BYTES)[:1] or (None,)
     return marker is not None and marker.key is not None and marker.key[2:4] == b"\0\0"
 

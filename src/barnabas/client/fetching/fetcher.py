@@ -1,4 +1,8 @@
-"""Reads assigned partitions: carries out what `FetchCore` decides."""
+"""Sends the Fetch requests that `FetchCore` needs, and passes the responses back to it.
+
+The fetcher also connects to nodes and refreshes stale metadata. Requests are sent by `pump`, which
+the fetcher's user must call again after each change notification. `poll` does that itself.
+"""
 
 from __future__ import annotations
 
@@ -35,30 +39,41 @@ _SESSION_ERRORS = frozenset(
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     }
 )
-"""Begin a new session, at once."""
+"""Errors after which a new fetch session is started, without a backoff."""
 WAIT_WITH_DATA_MS = 10
-"""How long a node may wait for events while there are some of other partitions: these are worked on
-meanwhile, and a node that still waits at the end of one cannot be asked for more of another."""
+"""The longest `max_wait_ms` of a request that is sent while other partitions have buffered data.
+
+Those partitions will soon need another fetch. Each node gets one request at a time, so a long poll
+on an idle partition would delay that fetch.
+"""
 SMALL_RESPONSE_BYTES = 16 * 1024
-"""A response up to this size is given to the application before the next request is built, since
-both need the GIL."""
+"""A response up to this size is given to the application before the next request is built.
+
+The application and the fetcher compete for the GIL, so building the request first would add
+latency.
+"""
 NEXT_FETCH_DELAY_MS = 1
-"""How long that request waits at most; it is made at once when the application asks for more."""
+"""The longest that the next request is delayed after a small response.
+
+It is sent immediately if the application requests more records.
+"""
 QUIET_MS = 2
-"""The next request is delayed only after a pause this long; otherwise it would delay the next
-events."""
+"""The next request is delayed only if no records had arrived for this long.
+
+In a steady stream of records, the delay would hold up the following ones.
+"""
 SPARES_MS = 1_000
-"""How long the memory of large responses is kept for the next ones."""
+"""How long the buffers of large responses are kept for reuse."""
 EPOCHS_FROM = 12
-"""The version of Fetch from which on a leader compares its log with what was read."""
+"""The first Fetch version with `last_fetched_epoch`, by which a leader detects truncation."""
 Asked = dict[TopicPartition, int]
-"""Partitions of one request and the offset asked for in each."""
+"""The partitions of one request, each with its fetch offset."""
 
 
 class Fetcher:
     """Long-polls the leaders of its partitions, one request at a time per node.
 
-    The next request goes out while the application works on what the last one brought.
+    The next request is sent while the application works on the records of the previous one.
     """
 
     def __init__(
@@ -95,7 +110,7 @@ class Fetcher:
         await self.close()
 
     async def close(self) -> None:
-        """Stop fetching. Requests in flight are left to their connections."""
+        """Stop fetching. Requests in flight are not cancelled, and their connections stay open."""
         self._closed = True
         if self._next is not None:
             self._next.cancel()
@@ -110,7 +125,7 @@ class Fetcher:
         self.core.assign(positions)
 
     def drop(self, topic: str, partition: int) -> None:
-        """Read this partition no longer."""
+        """Stop reading this partition."""
         self.core.drop((topic, partition))
 
     def positions(self) -> dict[TopicPartition, int]:
@@ -135,7 +150,7 @@ class Fetcher:
                 self.core.skipped = False
                 return None
             self._on_change.clear()
-            # A paused partition needs a second look even when nothing arrives.
+            # Wake up periodically, because no response signals the end of a partition's backoff.
             await self._wait(min(left, self._config.fetch_max_wait_ms))
 
     async def _wait(self, timeout_ms: int) -> None:
@@ -146,7 +161,11 @@ class Fetcher:
             timer.cancel()
 
     def pump_soon(self, nbytes: int) -> None:
-        """`pump`, at once or very soon: another thread was just given `nbytes`."""
+        """Call `pump`, after the application's thread was given `nbytes` of records.
+
+        After a small response that follows a quiet period, the call is delayed by
+        `NEXT_FETCH_DELAY_MS`, so that the application gets the GIL first.
+        """
         now = self._clock.monotonic_ms()
         lone = 0 < nbytes <= SMALL_RESPONSE_BYTES and now >= self._quiet_from_ms
         if nbytes:
@@ -157,7 +176,7 @@ class Fetcher:
             self._next = self._clock.call_later(NEXT_FETCH_DELAY_MS, self.pump)
 
     def pump(self) -> None:
-        """Ask every idle node for the partitions that need data."""
+        """Send a Fetch to every node that has none in flight, for the partitions that need data."""
         by_node: dict[int, Asked] = {}
         if self._next is not None:
             self._next.cancel()
@@ -172,7 +191,7 @@ class Fetcher:
                 continue
             node = self.core.replica(name, now)
             if node not in self._cluster.metadata.nodes:
-                if node >= 0:  # the leader knows more nodes than we do
+                if node >= 0:  # the preferred replica is missing from our metadata
                     self.core.stale_topics.add(name[0])
                 node = self._cluster.metadata.leader(*name)
             if node < 0:
@@ -209,11 +228,12 @@ class Fetcher:
         await self._clock.sleep(self._cluster.pause_ms(0))
 
     async def _connect(self, node: int, asked: Asked) -> None:
-        """Connect. The next `pump` builds the request."""
+        """Connect to a node, then call `pump` to build the request."""
         try:
             await self._cluster.connection(node)
         except ClientError as error:
-            self._tasks.over(f"connect {node}")  # the next `pump` may need another attempt
+            # End the task first, so that the next `pump` can start another attempt.
+            self._tasks.over(f"connect {node}")
             self._unreachable(node, asked, error)
             return
         self._tasks.over(f"connect {node}")
@@ -246,7 +266,7 @@ class Fetcher:
                 lambda response, error: self._answered(node, asked, response, error),
                 timeout_ms=wait + self._cluster.config.request_timeout_ms,
             )
-        except KafkaError as error:  # the node has no such version
+        except KafkaError as error:  # the node supports no usable version of Fetch
             self._sessions[node].reset()
             self.core.fails(error)
             self._unreachable(node, asked, error)
@@ -313,7 +333,8 @@ class Fetcher:
         results = self._results(response)
         if full and code == ErrorCode.NONE and not asked.keys() <= results.keys():
             session.reset()
-            if not results and response.throttle_time_ms > 0:  # over its quota (KIP-219)
+            # The client is over its quota (KIP-219).
+            if not results and response.throttle_time_ms > 0:
                 self._postpone(node, asked)
             else:
                 self._unreachable(node, asked, "the response omits some partitions")
@@ -328,7 +349,11 @@ class Fetcher:
         self._notify()
 
     def _check_leader(self, node: int, asked: Asked, had_records: bool) -> None:
-        """A leader that is cut off from its cluster looks idle: now and then, ask another node who leads."""
+        """Refresh the metadata from another node if this one has long returned no records.
+
+        A leader that is cut off from its cluster looks idle, and may not know that it was replaced.
+        The check is made once per `request.timeout.ms`.
+        """
         cluster, now = self._cluster, self._clock.monotonic_ms()
         idle_ms = now - self._last_records_ms.setdefault(node, now)
         if had_records:
@@ -356,13 +381,13 @@ class Fetcher:
         }
 
     def _take(self, asked: Asked, results: Mapping[TopicPartition, PartitionData]) -> str:
-        """Hand it to the core. Returns what was wrong, if anything was."""
+        """Pass each partition's result to the core. Returns a problem to log, or "" if none."""
         now, metadata = self._clock.monotonic_ms(), self._cluster.metadata
         problem = ""
         for name, data in results.items():
             offset = asked.get(name)
             if offset is None:
-                problem = "an answer about what was not asked for"
+                problem = "the response has a partition that was not requested"
                 continue
             if data.error_code:
                 problem = f"{error_code(data.error_code).name} for {name[0]}-{name[1]}"

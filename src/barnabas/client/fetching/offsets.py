@@ -1,4 +1,4 @@
-"""Where in a log to begin: ListOffsets, by special timestamp or by time."""
+"""Looks up offsets with ListOffsets, by time or by one of the special timestamps below."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ EARLIEST = -2
 MAX_TIMESTAMP = -3
 """The record with the largest timestamp (KIP-734)."""
 EARLIEST_LOCAL = -4
-"""The start of what is not only in remote storage (KIP-405)."""
+"""The first offset that is still on the broker's local disk (KIP-405)."""
 LATEST_TIERED = -5
-"""The end of what is in remote storage (KIP-1005)."""
+"""The last offset that is in remote storage (KIP-1005)."""
 EARLIEST_PENDING_UPLOAD = -6
-"""The start of what is not in remote storage yet (KIP-1023)."""
+"""The first offset that has not been uploaded to remote storage yet (KIP-1023)."""
 
 
 class OffsetAt(NamedTuple):
@@ -44,10 +44,10 @@ class OffsetAt(NamedTuple):
 async def list_offsets(
     cluster: Cluster, wanted: Mapping[TopicPartition, int], *, read_committed: bool = False
 ) -> dict[TopicPartition, OffsetAt]:
-    """The offset for a time (ms, or one of the special values) in each partition.
+    """Look up an offset in each partition, by a time (ms) or a special timestamp.
 
-    For a time: the first record with that timestamp or a later one. Raises `KafkaError` for the
-    first partition that has no answer.
+    For a time, the result is the first record with that timestamp or a later one. Raises
+    `KafkaError` if the lookup fails for any partition.
     """
     found: dict[TopicPartition, OffsetAt] = {}
 
@@ -82,7 +82,9 @@ async def _ask(
     found: dict[TopicPartition, OffsetAt],
 ) -> None:
     request = offsets_request(wanted, read_committed, cluster.config.request_timeout_ms)
-    for topic in request.topics:  # a former leader refuses these instead of answering (KIP-320)
+    # With the leader epoch set, a former leader refuses the request instead of returning a stale
+    # offset (KIP-320).
+    for topic in request.topics:
         for part in topic.partitions:
             part.current_leader_epoch = cluster.metadata.leader_epoch(
                 topic.name, part.partition_index
@@ -107,7 +109,7 @@ async def _ask(
 def offsets_request(
     wanted: Mapping[TopicPartition, int], read_committed: bool, timeout_ms: int
 ) -> ListOffsetsRequest:
-    """Asks a leader for these places; it may take `timeout_ms` over remote storage."""
+    """Build a ListOffsets request. `timeout_ms` limits the leader's lookups in remote storage."""
     topics: dict[str, list[ListOffsetsPartition]] = {}
     for (topic, partition), at in wanted.items():
         topics.setdefault(topic, []).append(

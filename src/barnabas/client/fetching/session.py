@@ -1,7 +1,9 @@
-"""An incremental fetch session with one node (KIP-227): what a request has to mention.
+"""An incremental fetch session with one node (KIP-227), which keeps Fetch requests small.
 
-The node remembers the partitions of the session. A request names those that are new or moved, and
-those that are no longer wanted.
+The node remembers the partitions of the session. The first request is a full one, which lists them
+all. Each later request lists only the partitions that are new, or whose offset, topic id or leader
+epoch has changed, and those that are no longer wanted. After an error or a lost response, the
+node's state is unknown, so the next request starts a new session.
 """
 
 from __future__ import annotations
@@ -14,9 +16,9 @@ from barnabas.wire.partitions import TopicPartition
 
 NO_SESSION = 0
 FIRST_EPOCH = 0
-"""Asks for a new session, with all partitions."""
+"""The epoch of a full request, which asks for a new session."""
 NO_EPOCH = -1
-"""No session exists, and none is requested."""
+"""The epoch of a request that has no session, and asks for none."""
 _MAX_EPOCH = 0x7FFFFFFF
 
 
@@ -27,11 +29,11 @@ class SessionRequest(NamedTuple):
     epoch: int
     partitions: list[TopicPartition]
     forgotten: list[tuple[TopicPartition, bytes]]
-    """With the ids of their topics."""
+    """The partitions to remove from the session, each with its topic's id."""
 
 
 class FetchSession:
-    """The session with one node; without one a request names everything."""
+    """The client's side of the session with one node. If not `enabled`, every request is full."""
 
     __slots__ = ("_enabled", "_epoch", "_id", "_known")
 
@@ -43,7 +45,7 @@ class FetchSession:
 
     @property
     def full(self) -> bool:
-        """Whether a request names all partitions; then its answer does, too."""
+        """Whether the next request lists all partitions. Its response then lists them all too."""
         return self._epoch <= FIRST_EPOCH
 
     def request(
@@ -52,8 +54,11 @@ class FetchSession:
         ids: Mapping[str, bytes],
         epochs: Mapping[TopicPartition, int] | None = None,
     ) -> SessionRequest:
-        """What the next request mentions. `asked`: offsets; `ids`: the topics' ids; `epochs`: the current
-        leader epochs."""
+        """Return the session fields and partitions of the next request, and record it as sent.
+
+        `asked` has the fetch offset of every wanted partition, `ids` the topics' ids, and `epochs`
+        the current leader epochs.
+        """
         leaders = epochs or {}
         now = {
             name: (offset, ids.get(name[0], b""), leaders.get(name, -1))

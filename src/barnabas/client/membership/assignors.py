@@ -25,20 +25,25 @@ class Assignor(Protocol):
 
     @property
     def name(self) -> str:
-        """What JoinGroup calls it."""
+        """The assignor's protocol name in JoinGroup."""
 
     @property
     def cooperative(self) -> bool:
         """Whether members keep their partitions during a rebalance (KIP-429)."""
 
     def user_data(self, owned: frozenset[TopicPartition] | None, generation: int) -> bytes | None:
-        """The member's user data for the leader's assignor. `owned` is its last assignment, if
-        any."""
+        """Return the data that this member sends to the leader's assignor.
+
+        `owned` is the member's last assignment, or None if it has had none.
+        """
 
     def assign(
         self, partitions: Mapping[str, int], members: Mapping[str, Subscription]
     ) -> Mapping[str, Sequence[TopicPartition] | MemberAssignment]:
-        """Partitions for each member id; `partitions` has the number of each topic that exists."""
+        """Return the partitions for each member id.
+
+        `partitions` has the partition count of each topic that exists.
+        """
 
 
 def in_order(members: Mapping[str, Subscription]) -> list[str]:
@@ -49,20 +54,24 @@ def in_order(members: Mapping[str, Subscription]) -> list[str]:
 
 
 class Range:
-    """Contiguous ranges, topic by topic: equal partition numbers of topics go together."""
+    """Gives each member a contiguous range of each topic's partitions.
+
+    Topics with the same subscribers and partition count are divided alike, so partitions with the
+    same number go to the same member.
+    """
 
     name = "range"
     cooperative = False
 
     def user_data(self, owned: frozenset[TopicPartition] | None, generation: int) -> bytes | None:
-        """None."""
+        """Return None: this assignor needs no user data."""
         del owned, generation
         return None
 
     def assign(
         self, partitions: Mapping[str, int], members: Mapping[str, Subscription]
     ) -> Assignment:
-        """The first members get one partition more where it does not divide evenly."""
+        """Divide each topic. If it divides unevenly, the first members get an extra partition."""
         result: Assignment = {member: [] for member in members}
         order = in_order(members)
         for topic in sorted(partitions):
@@ -79,20 +88,20 @@ class Range:
 
 
 class RoundRobin:
-    """All partitions of all topics in a row, dealt out one by one."""
+    """Deals out the partitions of all topics to the members, one at a time."""
 
     name = "roundrobin"
     cooperative = False
 
     def user_data(self, owned: frozenset[TopicPartition] | None, generation: int) -> bytes | None:
-        """None."""
+        """Return None: this assignor needs no user data."""
         del owned, generation
         return None
 
     def assign(
         self, partitions: Mapping[str, int], members: Mapping[str, Subscription]
     ) -> Assignment:
-        """A member that did not subscribe to a topic is passed over."""
+        """Deal out the partitions, skipping members that are not subscribed to the topic."""
         result: Assignment = {member: [] for member in members}
         order = in_order(members)
         at = 0
@@ -114,7 +123,10 @@ ASSIGNORS: Mapping[str, Assignor] = {
 
 
 def assignor_of(given: str | Assignor) -> Assignor:
-    """An entry of `partition.assignment.strategy`: a name or an assignor. Raises `ValueError`."""
+    """Return the assignor for an entry of `partition.assignment.strategy`.
+
+    The entry is a name or an assignor object. Raises `ValueError` if it is invalid.
+    """
     if isinstance(given, str):
         if given not in ASSIGNORS:
             known = ", ".join(ASSIGNORS)

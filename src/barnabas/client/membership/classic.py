@@ -1,7 +1,22 @@
-"""A consumer in a classic group: subscriptions, assignors, and partitions that come and go.
+"""A consumer in a classic group: its subscription, its assignors and the partitions it owns.
 
-Members whose assignors are all cooperative keep their partitions while they rejoin (KIP-429);
-others give all of them up first.
+`join_sync` runs the protocol, and describes its phases. This module decides what is revoked and
+assigned in a rebalance:
+
+| when                   | eager                    | cooperative (KIP-429)                      |
+|------------------------|--------------------------|--------------------------------------------|
+| before JoinGroup       | revoke all partitions    | revoke only those of unsubscribed topics   |
+| after SyncGroup        | assign all partitions    | assign the new ones, revoke the missing    |
+|                        |                          | ones, and rejoin if any were revoked       |
+| the generation is lost | lose all partitions      | lose all partitions                        |
+
+A member is cooperative only if all its assignors are. It does not send JoinGroup while a revocation
+is in progress (`_revoking`), so its partitions cannot go to another member before it has had the
+chance to commit.
+
+The leader also computes the assignment. It keeps the partition counts that it used in `_snapshot`,
+and starts a rebalance when they change, because the coordinator of a classic group does not watch
+topics.
 """
 
 from __future__ import annotations
@@ -43,7 +58,7 @@ _UNSEEN = -1
 
 
 class ClassicMember(JoinSyncMember):
-    """A member of protocol type `consumer`."""
+    """A classic group's member of protocol type `consumer`."""
 
     def __init__(self, config: GroupConfig) -> None:
         super().__init__(config, CONSUMER)
@@ -60,7 +75,7 @@ class ClassicMember(JoinSyncMember):
 
     @property
     def watched(self) -> frozenset[str]:
-        """Topics whose partitions this member has to watch: the leader those of all members."""
+        """The topics whose metadata this member needs. For the leader, those of all members."""
         return frozenset(self._snapshot or ()) | self._topics
 
     @property
@@ -138,7 +153,8 @@ class ClassicMember(JoinSyncMember):
             self._unreadable("a member's subscription", error)
             return
         topics = frozenset(topic for each in self._members.values() for topic in each.topics)
-        if response.skip_assignment:  # a static leader that is back: the assignment stands
+        # A static leader has rejoined, and the group keeps its current assignment.
+        if response.skip_assignment:
             self._members = {}
             self._snapshot = dict.fromkeys(sorted(topics), _UNSEEN)
             self._sync({})
@@ -170,7 +186,7 @@ class ClassicMember(JoinSyncMember):
             self._snapshot = now
 
     def _assigned(self, data: bytes) -> None:
-        """The assignment: begin with what is new; cooperative members give up what is gone."""
+        """Apply the assignment from SyncGroup: add new partitions, and revoke missing ones."""
         try:
             share = decode_member_assignment(data)
         except ProtocolError as error:

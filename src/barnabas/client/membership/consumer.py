@@ -1,7 +1,37 @@
 """A member of a KIP-848 group: ConsumerGroupHeartbeat as a state machine.
 
-The coordinator assigns. The member revokes partitions outside its target before it takes new ones,
-and reports what it owns in the next heartbeat. Errors are handled as in Kafka's Java consumer.
+The coordinator computes the assignment, and sends each member its target in a heartbeat response.
+The member reconciles the partitions that it owns (`owned`) with the target (`_target`), and reports
+them in its next heartbeat. It uses these values of `join_sync.Phase`:
+
+| phase     | meaning                           | next                                           |
+|-----------|-----------------------------------|------------------------------------------------|
+| IDLE      | not in the group; `epoch` is 0    | JOINING, when it has topics and a coordinator  |
+| JOINING   | waits for its first target        | STABLE, with `Assign`                          |
+| STABLE    | owns the partitions of its target | PREPARING, if a new target lacks some of them  |
+| PREPARING | waits for `Released`, after       | STABLE, with `Assign` for any new partitions   |
+|           | `Revoke`                          |                                                |
+| LEFT      | has left, or has failed           | none: all events are ignored                   |
+
+In any phase, FENCED_MEMBER_EPOCH or UNKNOWN_MEMBER_ID makes the member lose its partitions and
+return to IDLE. `Leave` and fatal errors lead to LEFT. Losing the coordinator changes no phase: the
+member keeps its partitions, and looks for the coordinator again after a backoff. Errors are handled
+as in Kafka's Java consumer.
+
+Invariants:
+
+- Partitions are revoked before new ones are added, and are reported as owned until `Released`. The
+  coordinator gives a partition to another member only when it is no longer reported, so this member
+  can commit first.
+- A change of `owned` is reported without waiting for the heartbeat interval, because the
+  coordinator waits for that acknowledgement.
+- At most one heartbeat is in flight (`_heartbeat` is its token). Heartbeats continue during a
+  revocation.
+- A heartbeat carries only the fields that have changed. After an error or a lost response the next
+  one carries all fields, because the coordinator may have missed a change.
+
+A target names topics by id. Partitions of an unknown id are added later, when `Describe` has found
+the topic's name.
 """
 
 from __future__ import annotations
@@ -50,13 +80,16 @@ from barnabas.wire.partitions import TopicPartition
 JOIN = 0
 LEAVE = -1
 LEAVE_FOR_NOW = -2
-"""A static member that will be back (KIP-345)."""
+"""The member epoch with which a static member leaves temporarily (KIP-345)."""
 _RETRIABLE = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.REQUEST_TIMED_OUT})
 _FENCED = frozenset({ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID})
 
 
 class ConsumerMember:
-    """One member, which chooses its own id (a UUID as text); see `ClassicMember`."""
+    """One member of a KIP-848 group. It chooses its own id, a UUID as text.
+
+    It is driven like `JoinSyncMember`: call `step` for each event, and send `Tick` at `wake_ms`.
+    """
 
     cooperative = True
 
@@ -70,7 +103,7 @@ class ConsumerMember:
         self._sent_topics: frozenset[str] | None = None
         self._sent_owned: Partitions | None = None
         self._target: dict[bytes, list[int]] | None = None
-        """The target assignment, until it is reached."""
+        """The target's partitions by topic id. None once the target is reached."""
         self._names: dict[bytes, str] = {}
         self._ids: dict[str, bytes] = {}
         self._describing = False
@@ -87,12 +120,12 @@ class ConsumerMember:
 
     @property
     def generation(self) -> int:
-        """The member epoch, -1 while it is in no group."""
+        """The member epoch, or -1 while the member is not in the group."""
         return self.epoch if self.epoch > 0 else -1
 
     @property
     def commits_as(self) -> tuple[str, int]:
-        """Member id and epoch to commit with."""
+        """The member id and epoch to commit with, or ("", -1) while not in the group."""
         return (self.member_id, self.epoch) if self.epoch > 0 else ("", -1)
 
     @property
@@ -102,12 +135,12 @@ class ConsumerMember:
 
     @property
     def wake_ms(self) -> int | None:
-        """When time alone changes something; None: never."""
+        """The time at which the next `Tick` is needed, or None if none is."""
         waits = self._heartbeat or not self._coordinator or not self._topics or self._rejoining
         return None if waits or self.phase is Phase.LEFT else self._due_ms
 
     def step(self, event: Event, now: int) -> list[Effect]:
-        """Take in what happened at `now` (monotonic ms)."""
+        """Apply an event that happened at `now` (monotonic ms), and return the effects."""
         if self.phase is not Phase.LEFT:
             self._take(event, now)
         if self.phase is not Phase.LEFT:
@@ -203,12 +236,12 @@ class ConsumerMember:
         ]
 
     def _reconcile(self, now: int) -> None:
-        """Move towards the target: first give up, then take."""
+        """Move towards the target: first revoke partitions, then add the new ones."""
         if self._target is None or self._revoking or self._rejoining:
             return
         unknown = frozenset(each for each in self._target if each not in self._names)
         if unknown and not self._describing:
-            # What has no name yet waits for it; what has one need not.
+            # Look up the unknown topic ids. The other topics are reconciled in the meantime.
             self._describing = True
             self._out.append(Describe(self._topics, unknown))
         target = frozenset(
@@ -254,7 +287,8 @@ class ConsumerMember:
         elif code in COORDINATOR_MOVED:
             self._lose_coordinator(now)
         elif code in _RETRIABLE or code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            # Topics that may not be seen yet: the member waits in the group (as Java's does).
+            # A member that is not authorized for a topic stays in the group and retries, as Java's
+            # consumer does.
             self._due_ms = now + self._config.retry_backoff_ms
         elif code == ErrorCode.UNRELEASED_INSTANCE_ID:
             self._fail(KafkaError(code, f"{self._config.group_instance_id!r} is in use"))
@@ -263,7 +297,7 @@ class ConsumerMember:
             self._fail(broker_error(code, message))
 
     def _fenced(self, now: int) -> None:
-        """The partitions may have a new owner already: drop them, and rejoin."""
+        """Drop all partitions, which may already have a new owner, and prepare to rejoin."""
         self.epoch = JOIN
         self._target = None
         self._due_ms = now
@@ -280,7 +314,7 @@ class ConsumerMember:
         self._due_ms = now
 
     def _resend_all_fields(self) -> None:
-        """A response was lost, so the next heartbeat sends all fields."""
+        """Make the next heartbeat carry all fields, not only the changed ones."""
         self._sent_topics = None
         self._sent_owned = None
 

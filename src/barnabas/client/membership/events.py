@@ -1,8 +1,18 @@
 """The input events and the effects of a group member, for both protocols.
 
-The caller answers every `Send` once (`Answered` or `Failed`, with its token),
-every `Revoke` once (`Released`), `FindCoordinator` with `CoordinatorFound` or `CoordinatorRefused`,
-and `Describe` with `Topics`. Times are monotonic milliseconds.
+A member's `step` takes an event, and returns effects for the caller to carry out. The caller must
+reply to each of these effects with exactly one event:
+
+| effect            | reply                                              |
+|-------------------|----------------------------------------------------|
+| `Send`            | `Answered` or `Failed`, with the same token        |
+| `FindCoordinator` | `CoordinatorFound` or `CoordinatorRefused`         |
+| `Describe`        | `Topics`                                           |
+| `Revoke`          | `Released`                                         |
+| `Prepare`         | `Prepared`                                         |
+| `Compute`         | `Computed`                                         |
+
+Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -40,7 +50,7 @@ class CoordinatorRefused:
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """The response to a request."""
+    """The response to the `Send` with this token."""
 
     token: int
     response: Message
@@ -48,7 +58,7 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """A request that got no response: its connection is gone."""
+    """The `Send` with this token got no response, because its connection was lost."""
 
     token: int
 
@@ -63,26 +73,26 @@ class CommitAnswered:
 
 @dataclass(frozen=True, slots=True)
 class Topics:
-    """How many partitions the topics have; a topic that does not exist is absent."""
+    """Topic metadata. `partitions` has the partition count of each topic that exists."""
 
     partitions: Mapping[str, int]
     ids: Mapping[bytes, str]
-    """Topic ids and names."""
+    """The topics' names, by id."""
 
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """The partitions of the last `Revoke` are given up."""
+    """The partitions of the last `Revoke` have been given up."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed."""
+    """The time in the member's `wake_ms` has been reached."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """The application is done; `stay` keeps a static member in the group."""
+    """The application wants to leave the group. With `stay`, a static member remains in it."""
 
     stay: bool
 
@@ -96,14 +106,14 @@ class Rejoin:
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """The answer to `Prepare`: protocol names with their metadata, the preferred one first."""
+    """The reply to `Prepare`: protocol names with their metadata, the preferred one first."""
 
     protocols: Sequence[tuple[str, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
 class Computed:
-    """The answer to `Compute`: an assignment for each member id. None: it could not be made."""
+    """The reply to `Compute`: an assignment for each member id, or None if computing failed."""
 
     generation: int
     assignments: Mapping[str, bytes] | None
@@ -128,15 +138,18 @@ Event: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class FindCoordinator:
-    """Find and connect to the coordinator; `after_ms` from now at the earliest."""
+    """Wait for `after_ms`, then find the coordinator and connect to it."""
 
     after_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """A request to the coordinator. `waits`: the coordinator may hold the answer back, so that
-    nothing else may go over the same connection."""
+    """Send a request to the coordinator.
+
+    If `waits` is true, the coordinator may delay the response for a long time. The request then
+    needs a connection of its own, or it would block the requests behind it.
+    """
 
     token: int
     request: Message
@@ -147,7 +160,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Describe:
-    """Look up topics by name, and those with these ids: again and again until these are found."""
+    """Look up the metadata of `topics`. Repeat until the topics with these `ids` are known."""
 
     topics: frozenset[str]
     ids: frozenset[bytes] = frozenset()
@@ -162,14 +175,14 @@ class Assign:
 
 @dataclass(frozen=True, slots=True)
 class Revoke:
-    """Stop working on these partitions; they are the member's until `Released`."""
+    """Stop working on these partitions. The member still owns them until `Released`."""
 
     partitions: Partitions
 
 
 @dataclass(frozen=True, slots=True)
 class Lose:
-    """These partitions may already have a new owner."""
+    """Drop these partitions without a commit, because they may already have a new owner."""
 
     partitions: Partitions
 
@@ -183,7 +196,7 @@ class Fail:
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """A rebalance begins: say what to join with (`Prepared`)."""
+    """A rebalance is beginning. Reply with `Prepared`, which has the protocols to join with."""
 
 
 @dataclass(frozen=True, slots=True)

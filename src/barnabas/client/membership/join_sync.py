@@ -1,7 +1,41 @@
 """The classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup as a state machine.
 
-Metadata and assignments are opaque bytes here. `classic` gives them a consumer's meaning, `opaque`
-leaves them to the caller. The rules for every error code are those of Kafka's Java client.
+Metadata and assignments are opaque bytes here. `classic` interprets them for a consumer, and
+`opaque` leaves them to the caller. A rebalance takes the member through these values of `phase`:
+
+```
+IDLE ──► PREPARING ──► JOINING ──► DESCRIBING ──► SYNCING ──► STABLE
+            ▲                     (leader only)                 │
+            └──────────────── the next rebalance ───────────────┘
+```
+
+PREPARING lets the subclass get ready, for example by revoking partitions, and is skipped if there
+is nothing to do. In DESCRIBING the leader computes the assignment. A rebalance begins when
+`_rejoin` is set, the phase is IDLE or STABLE, the coordinator is known, and the backoff
+(`_retry_ms`) is over.
+
+| event                                          | result                                      |
+|------------------------------------------------|---------------------------------------------|
+| `Rejoin`, or REBALANCE_IN_PROGRESS in STABLE   | `_rejoin` is set                            |
+| JoinGroup or SyncGroup: retriable error or     | IDLE, and the rebalance starts again        |
+| no response                                    |                                             |
+| UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION          | the assignment is lost; IDLE, and rejoin    |
+| the coordinator has moved or does not respond  | it is looked up again, after a backoff      |
+| `Leave`, or a fatal error                      | LEFT, where all events are ignored          |
+
+Each error code is handled as in Kafka's Java client.
+
+Invariants:
+
+- At most one JoinGroup or SyncGroup (`_call`) and one Heartbeat (`_heartbeat`) are awaited. The
+  fields hold their tokens. A response with another token is for an abandoned request, and is
+  ignored.
+- A member with a generation sends heartbeats in PREPARING, DESCRIBING and SYNCING as well as in
+  STABLE. A slow revocation therefore does not make its session time out.
+- A heartbeat or a commit that is refused for an earlier generation does not reset the current one.
+  Such responses can arrive late, because JoinGroup uses another connection.
+- Losing the coordinator does not lose the assignment. The member keeps its generation until a
+  coordinator rejects it.
 """
 
 from __future__ import annotations
@@ -40,12 +74,12 @@ from barnabas.wire.messages.sync_group_request import SyncGroupRequest, SyncGrou
 from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 
 JOIN_LAPSE_MS = 5_000
-"""What JoinGroup may take beyond the rebalance timeout."""
+"""How much longer than the rebalance timeout a member waits for the JoinGroup response."""
 _RETRIABLE = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.REQUEST_TIMED_OUT})
 
 
 class Phase(Enum):
-    """Where a member stands."""
+    """The state of a group member. This module's docstring describes the transitions."""
 
     IDLE = "no subscription, or not in the group"
     PREPARING = "gets ready to join"
@@ -57,7 +91,11 @@ class Phase(Enum):
 
 
 class JoinSyncMember(ABC):
-    """One member; `step` takes an event and returns what to do. `wake_ms`: when to `Tick`."""
+    """One member of a classic group.
+
+    `step` takes an event, and returns the effects to carry out. The caller sends `Tick` at the time
+    in `wake_ms`.
+    """
 
     def __init__(self, config: GroupConfig, protocol_type: str) -> None:
         self._config = config
@@ -81,12 +119,12 @@ class JoinSyncMember(ABC):
         self._call = 0
         self._out: list[Effect] = []
 
-    # -- what a group protocol adds --
+    # -- hooks for subclasses --
 
     @property
     @abstractmethod
     def _wants_to_join(self) -> bool:
-        """Whether there is a reason to be in the group at all."""
+        """Whether the member should be in the group. A consumer without topics should not."""
 
     @property
     def _may_rejoin(self) -> bool:
@@ -95,32 +133,32 @@ class JoinSyncMember(ABC):
 
     @abstractmethod
     def _handle(self, event: Event, now: int) -> None:
-        """Take an event that is not about the coordinator."""
+        """Handle an event that this base class does not handle itself."""
 
     @abstractmethod
     def _prepare(self, now: int) -> None:
-        """A rebalance begins: call `_join`, at once or after `Phase.PREPARING`."""
+        """Begin a rebalance. Call `_join` now, or enter `Phase.PREPARING` and call it later."""
 
     @abstractmethod
     def _lead(self, response: JoinGroupResponse) -> None:
-        """This member leads: call `_sync`, at once or after `Phase.DESCRIBING`."""
+        """Act as the leader. Call `_sync` now, or enter `Phase.DESCRIBING` and call it later."""
 
     def _follow(self) -> None:
         self._sync({})
 
     @abstractmethod
     def _assigned(self, data: bytes) -> None:
-        """The rebalance is complete, and this is the member's assignment."""
+        """Apply this member's assignment, at the end of a rebalance."""
 
     @abstractmethod
     def _lose(self) -> None:
-        """The member is out of its generation: what it was assigned may belong to others."""
+        """Drop the assignment. The member has lost its generation, so others may own it."""
 
     # -- the state machine --
 
     @property
     def wake_ms(self) -> int | None:
-        """When time alone changes something; None: never."""
+        """The time at which the next `Tick` is needed, or None if none is."""
         times = []
         if self._sends_heartbeats and not self._heartbeat:
             times.append(self._heartbeat_ms)
@@ -135,7 +173,7 @@ class JoinSyncMember(ABC):
 
     @property
     def commits_as(self) -> tuple[str, int]:
-        """Member id and generation to commit with; no id while it is in no generation."""
+        """The member id and generation to commit with, or ("", -1) without a generation."""
         if self.generation < 0:
             return "", NO_GENERATION
         return self.member_id, self.generation
@@ -150,7 +188,7 @@ class JoinSyncMember(ABC):
         )
 
     def step(self, event: Event, now: int) -> list[Effect]:
-        """Take in what happened at `now` (monotonic ms)."""
+        """Apply an event that happened at `now` (monotonic ms), and return the effects."""
         if self.phase is not Phase.LEFT:
             self._take(event, now)
         if self.phase is not Phase.LEFT:
@@ -264,18 +302,19 @@ class JoinSyncMember(ABC):
         self._retry_ms = now + min(pause, config.retry_backoff_max_ms)
 
     def _retry_join(self, reason: str, now: int, pause_ms: int = 0) -> None:
-        """A rebalance failed: back to where it begins."""
+        """Abandon the current rebalance, and start another after `pause_ms`."""
         self.phase = Phase.IDLE
         self._request_rejoin(reason)
         self._retry_ms = now + pause_ms
 
     def _reset(self, reason: str, *, forget_id: bool) -> None:
-        """The coordinator dropped this generation, so the assignment is lost."""
+        """Lose the assignment and rejoin, because the coordinator has rejected the generation."""
         self.generation = NO_GENERATION
         if forget_id:
             self.member_id = ""
         self._lose()
-        if self.phase is not Phase.PREPARING:  # which goes on to join when its release is done
+        # A member in PREPARING stays there, and joins when its preparation has finished.
+        if self.phase is not Phase.PREPARING:
             self.phase = Phase.IDLE
             self._call = 0
         self._request_rejoin(reason)
@@ -371,7 +410,7 @@ class JoinSyncMember(ABC):
                 self._request_rejoin("group is already rebalancing")
                 self._retry_ms = now
         elif code in (ErrorCode.ILLEGAL_GENERATION, ErrorCode.UNKNOWN_MEMBER_ID):
-            # A heartbeat of an earlier generation may be answered late.
+            # Ignore a late response to a heartbeat of an earlier generation.
             if self._sends_heartbeats and self._beat_generation == self.generation:
                 self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
         elif code in COORDINATOR_MOVED:
@@ -385,7 +424,8 @@ class JoinSyncMember(ABC):
         if generation != self.generation or generation < 0:
             return
         if code == ErrorCode.ILLEGAL_GENERATION and self.phase is Phase.JOINING:
-            return  # the next generation is on its way, over another connection
+            # The JoinGroup response with the next generation is in flight on the other connection.
+            return
         if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION):
             self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)
         elif code == ErrorCode.FENCED_INSTANCE_ID:

@@ -1,4 +1,8 @@
-"""A member of a classic group of any protocol type. Metadata and assignments are the caller's bytes."""
+"""A member of a classic group of any protocol type.
+
+The caller supplies the metadata and computes the assignments, both as bytes. `join_sync` describes
+the protocol.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,11 @@ from barnabas.wire.messages.join_group_response import JoinGroupResponse
 
 
 class OpaqueMember(JoinSyncMember):
-    """Joins with its first event. It keeps sending heartbeats while it prepares or computes."""
+    """A member that leaves the content of a rebalance to its caller.
+
+    It starts to join at its first event, and keeps sending heartbeats while the caller prepares or
+    computes.
+    """
 
     def __init__(self, config: GroupConfig, protocol_type: str) -> None:
         super().__init__(config, protocol_type)
@@ -33,7 +41,9 @@ class OpaqueMember(JoinSyncMember):
     def _handle(self, event: Event, now: int) -> None:
         match event:
             case Prepared(protocols) if self.phase is Phase.PREPARING:
-                if self._rejoin:  # evicted or asked to rejoin meanwhile: the metadata is stale
+                # The member was evicted or asked to rejoin during the preparation, so the metadata
+                # is stale.
+                if self._rejoin:
                     self._prepare(now)
                 else:
                     self._join(protocols, now)
@@ -48,7 +58,8 @@ class OpaqueMember(JoinSyncMember):
                     self._sync(assignments)
 
     def _join(self, protocols: Sequence[tuple[str, bytes]], now: int) -> None:
-        self._rejoin = True  # stays so if the coordinator was lost meanwhile
+        # `super()._join` clears this, unless the coordinator was lost and the join must be retried.
+        self._rejoin = True
         super()._join(protocols, now)
 
     def _prepare(self, now: int) -> None:
@@ -58,7 +69,8 @@ class OpaqueMember(JoinSyncMember):
         self._out.append(Prepare())
 
     def _lead(self, response: JoinGroupResponse) -> None:
-        if response.skip_assignment:  # a static leader that is back: the assignment stands
+        # A static leader has rejoined, and the group keeps its current assignment.
+        if response.skip_assignment:
             self._sync({})
             return
         self.phase = Phase.DESCRIBING

@@ -1,7 +1,7 @@
 """Encodes and decodes the subscriptions and assignments of a classic group.
 
-The formats are ConsumerProtocolSubscription and ConsumerProtocolAssignment, each behind its version
-number; the user data of the sticky assignors is that of Kafka's Java client.
+The formats are ConsumerProtocolSubscription and ConsumerProtocolAssignment, each preceded by its
+version number. The sticky assignors' user data has the same format as in Kafka's Java client.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from barnabas.wire.messages import consumer_protocol_subscription as subscriptio
 from barnabas.wire.partitions import TopicPartition
 
 CONSUMER = "consumer"
-"""The protocol type."""
+"""The protocol type of consumer groups in JoinGroup."""
 NO_GENERATION = -1
 _VERSION = Struct(">h")
 _INT32 = Struct(">i")
@@ -47,7 +47,7 @@ class MemberAssignment:
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
-    """Partition numbers of each topic, sorted."""
+    """Group partition numbers by topic, in sorted order."""
     found: dict[str, list[int]] = {}
     for topic, number in sorted(partitions):
         found.setdefault(topic, []).append(number)
@@ -55,7 +55,7 @@ def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
 
 
 def encode_subscription(subscription: Subscription) -> bytes:
-    """The metadata of a member in JoinGroup, in the newest version."""
+    """Encode a member's metadata for JoinGroup, in the newest version."""
     owned = by_topic(subscription.owned).items()
     message = subscriptions.ConsumerProtocolSubscription(
         topics=sorted(subscription.topics),
@@ -68,7 +68,7 @@ def encode_subscription(subscription: Subscription) -> bytes:
 
 
 def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscription:
-    """What a member wrote, in any version. Raises `ProtocolError`."""
+    """Decode a member's JoinGroup metadata, of any version. Raises `ProtocolError`."""
     message = decode(subscriptions.ConsumerProtocolSubscription, _version(data), data, 2)
     owned = [(t.topic, number) for t in message.owned_partitions for number in t.partitions]
     user_data = None if message.user_data is None else bytes(message.user_data)
@@ -94,12 +94,12 @@ def encode_assignment(
 
 
 def decode_assignment(data: bytes) -> frozenset[TopicPartition]:
-    """A member's partitions. Raises `ProtocolError`."""
+    """Decode the partitions of a member's assignment. Raises `ProtocolError`."""
     return frozenset(decode_member_assignment(data).partitions)
 
 
 def decode_member_assignment(data: bytes) -> MemberAssignment:
-    """A member's partitions and user data. Raises `ProtocolError`."""
+    """Decode a member's assignment with its user data. Raises `ProtocolError`."""
     message = decode(assignments.ConsumerProtocolAssignment, _version(data), data, 2)
     return MemberAssignment(
         [(t.topic, n) for t in message.assigned_partitions for n in t.partitions],
@@ -108,7 +108,10 @@ def decode_member_assignment(data: bytes) -> MemberAssignment:
 
 
 def _version(data: bytes) -> int:
-    """The version to read by: a newer one begins with what the newest known one has."""
+    """Return the version to decode `data` with.
+
+    Later versions only append fields, so an unknown one is decoded as the newest known one.
+    """
     if len(data) < _VERSION.size:
         raise ProtocolError(f"{len(data)} bytes where a version should be")
     version: int = _VERSION.unpack_from(data)[0]
@@ -121,7 +124,7 @@ def _version(data: bytes) -> int:
 
 
 def encode_sticky(owned: Iterable[TopicPartition], generation: int) -> bytes:
-    """`sticky`, version 1: what the member had, and in which generation."""
+    """Encode the user data of `sticky` (version 1): the last assignment and its generation."""
     topics = by_topic(owned)
     out = bytearray(_INT32.pack(len(topics)))
     for topic, numbers in topics.items():
@@ -133,7 +136,10 @@ def encode_sticky(owned: Iterable[TopicPartition], generation: int) -> bytes:
 
 
 def decode_sticky(data: bytes | None) -> tuple[tuple[TopicPartition, ...], int]:
-    """Partitions and generation of version 1 or 0 (which has none); nothing when it is broken."""
+    """Decode the user data of `sticky` into partitions and a generation.
+
+    Version 0 has no generation. Damaged data is treated as an empty assignment.
+    """
     if not data:
         return (), NO_GENERATION
     try:
@@ -167,12 +173,15 @@ def _read_topics(data: bytes) -> tuple[list[TopicPartition], int]:
 
 
 def encode_cooperative(generation: int) -> bytes:
-    """`cooperative-sticky`, version 0: the generation; partitions travel in the subscription."""
+    """Encode the user data of `cooperative-sticky` (version 0), which is only the generation.
+
+    The owned partitions are in the subscription itself.
+    """
     return _INT32.pack(generation)
 
 
 def decode_cooperative(data: bytes | None) -> int:
-    """The generation, -1 when there is none."""
+    """Decode the generation in the user data of `cooperative-sticky`, or -1 if it has none."""
     if data is None or len(data) < _INT32.size:
         return NO_GENERATION
     generation: int = _INT32.unpack_from(data)[0]

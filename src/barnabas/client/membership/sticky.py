@@ -1,7 +1,8 @@
 """The sticky assignors: balance first, then as few moves as possible (KIP-54, KIP-429).
 
-Where all members subscribe to the same topics, loads differ by at most one. Otherwise partitions go
-to the least loaded member that may have them, and move one at a time while that evens the loads.
+A member's load is the number of its partitions. If all members subscribe to the same topics, loads
+differ by at most one. Otherwise each unowned partition goes to the least loaded subscriber of its
+topic. Partitions then move one at a time, for as long as that evens out the loads.
 """
 
 from __future__ import annotations
@@ -23,34 +24,38 @@ Claims = Mapping[str, tuple[tuple[TopicPartition, ...], int]]
 
 
 class Sticky:
-    """`sticky`: members give everything up for a rebalance, and mostly get it back."""
+    """The `sticky` assignor. Members revoke all partitions in a rebalance, and get most back."""
 
     name = "sticky"
     cooperative = False
 
     def user_data(self, owned: frozenset[TopicPartition] | None, generation: int) -> bytes | None:
-        """The last assignment; None before the first."""
+        """Return the member's last assignment, encoded, or None if it has had none."""
         return None if owned is None else encode_sticky(owned, generation)
 
     def assign(self, partitions: Mapping[str, int], members: Mapping[str, Subscription]) -> Loads:
-        """See the module."""
+        """Balance the partitions, starting from the last assignments in the members' user data."""
         claims = {member: decode_sticky(each.user_data) for member, each in members.items()}
         return balance(partitions, members, claims)
 
 
 class CooperativeSticky:
-    """`cooperative-sticky`: what moves is left out until its owner has given it up."""
+    """The `cooperative-sticky` assignor. Members keep their partitions during a rebalance.
+
+    A partition that has to move is assigned to nobody at first. Its owner revokes it and rejoins,
+    and the next rebalance gives it to its new owner.
+    """
 
     name = "cooperative-sticky"
     cooperative = True
 
     def user_data(self, owned: frozenset[TopicPartition] | None, generation: int) -> bytes | None:
-        """The generation: what a member has travels in its subscription."""
+        """Return the generation, encoded. The owned partitions are in the subscription itself."""
         del owned
         return encode_cooperative(generation)
 
     def assign(self, partitions: Mapping[str, int], members: Mapping[str, Subscription]) -> Loads:
-        """See the module. A partition that is still owned is not assigned to another member."""
+        """Balance the partitions, but assign none that another member still owns."""
         claims = {member: (each.owned, _generation(each)) for member, each in members.items()}
         result = balance(partitions, members, claims)
         held = {name for each in members.values() for name in each.owned}
@@ -61,7 +66,7 @@ class CooperativeSticky:
 
 
 def _generation(subscription: Subscription) -> int:
-    """From version 2 on, the subscription has a generation field."""
+    """Return a member's generation. Before version 2 of the subscription it is in the user data."""
     if subscription.generation >= 0:
         return subscription.generation
     return decode_cooperative(subscription.user_data)
@@ -70,7 +75,7 @@ def _generation(subscription: Subscription) -> int:
 def balance(
     partitions: Mapping[str, int], members: Mapping[str, Subscription], claims: Claims
 ) -> Loads:
-    """An even division that leaves as much as possible where it is."""
+    """Divide the partitions evenly, leaving as many as possible with their current owners."""
     loads: Loads = {member: [] for member in sorted(members)}
     wants = {member: frozenset(each.topics) for member, each in members.items()}
     owners = _owners(partitions, wants, claims)
@@ -93,7 +98,11 @@ def balance(
 def _owners(
     partitions: Mapping[str, int], wants: Mapping[str, frozenset[str]], claims: Claims
 ) -> dict[TopicPartition, str]:
-    """The owner of each partition. The newer of two claims wins; equal claims cancel out."""
+    """Return the current owner of each claimed partition.
+
+    Of two claims, the one with the later generation wins. If the generations are equal, the
+    partition has no owner.
+    """
     best: dict[TopicPartition, tuple[int, str | None]] = {}
     for member in sorted(claims):
         owned, generation = claims[member]
@@ -118,7 +127,10 @@ def _even(
     partitions: Mapping[str, int],
     wants: Mapping[str, frozenset[str]],
 ) -> None:
-    """All members subscribe to all topics: fill quotas, then distribute the rest in turn."""
+    """Balance members that have identical subscriptions.
+
+    Each member keeps its partitions up to its quota, and the rest go to the least loaded members.
+    """
     if not loads:
         return
     wanted = next(iter(wants.values()))
@@ -143,7 +155,10 @@ def _even(
 
 
 def _spread(loads: Loads, rest: list[TopicPartition], wants: Mapping[str, frozenset[str]]) -> None:
-    """The topics that fewest members may have come first."""
+    """Give each unowned partition to the least loaded subscriber of its topic.
+
+    The topics with the fewest subscribers are assigned first.
+    """
     subscribers: dict[str, list[str]] = {}
     for topic in {name[0] for name in rest}:
         subscribers[topic] = [member for member in loads if topic in wants[member]]

@@ -1,12 +1,15 @@
 """Encodes the finished offsets above a committed offset as the metadata of that commit.
 
-A commit says that everything below it is done. With concurrent processing, some later offsets are
-done too. So that a crash does not repeat them, the commit's metadata names them, in
-one of two forms, whichever is shorter: the lengths of runs (not done, done, not done, done, ...) as
-variable-length integers, or a bit for each offset. Other clients leave metadata alone.
+A commit says that all records below its offset are finished. With concurrent processing, some later
+records are finished too. The commit's metadata lists them, so that they are not repeated after a
+crash. Other clients ignore the metadata.
 
-    barnabas1r:BASE64   runs
-    barnabas1b:BASE64   bits, the lowest first; 1: done
+The shorter of two encodings is used. Both start at the committed offset:
+
+```
+barnabas1r:BASE64   lengths of runs (unfinished, finished, unfinished, ...), as varints
+barnabas1b:BASE64   one bit per offset, the lowest first; 1 means finished
+```
 """
 
 from __future__ import annotations
@@ -18,16 +21,16 @@ from itertools import pairwise
 from typing import NamedTuple
 
 MAX_CHARS = 4096
-"""Kafka's default of offset.metadata.max.bytes."""
+"""The longest metadata that is written. It is Kafka's default `offset.metadata.max.bytes`."""
 RUNS = "barnabas1r:"
 BITS = "barnabas1b:"
 _MOST_BYTES = (MAX_CHARS - len(RUNS)) // 4 * 3
 BITS_SPAN = 24_000
-"""This many offsets always fit as bits."""
+"""A span of this many offsets always fits in the bit encoding."""
 RUNS_FIT = 300
-"""This many pairs of runs always fit: a length below 2^35 takes at most five bytes."""
+"""This many pairs of runs always fit, because a length below 2^35 takes at most five bytes."""
 _MOST_MISSING = 1 << 20
-"""More than are ever held at once; a number that is larger is damage."""
+"""The most unfinished offsets that are decoded. Metadata that lists more is taken as damaged."""
 
 
 class CompletedRanges(NamedTuple):
@@ -35,20 +38,21 @@ class CompletedRanges(NamedTuple):
 
     frontier: int
     missing: tuple[int, ...]
-    """Sorted; below `frontier`."""
+    """The unfinished offsets below `frontier`, sorted."""
 
 
 NOTHING = CompletedRanges(0, ())
 
 
 def encode(position: int, missing: Iterable[int], frontier: int) -> str:
-    """The metadata for a commit of `position`; empty when nothing behind it is done.
+    """Return the metadata for a commit of `position`, or "" if no later offset is finished.
 
-    `missing` (sorted, the first is `position`) is what is not done below `frontier`. What does not
-    fit is left out from the end: it would be done again.
+    `missing` has the unfinished offsets below `frontier`, sorted and starting with `position`. If
+    the result would be too long, the highest offsets are left out, and a crash would repeat their
+    records.
     """
     holes = _holes(missing, frontier)
-    if holes and holes[-1][1] == frontier:  # nothing is done behind the last one
+    if holes and holes[-1][1] == frontier:  # no offset after the last hole is finished
         frontier = holes.pop()[0]
     if not holes:
         return ""
@@ -67,7 +71,7 @@ def encode(position: int, missing: Iterable[int], frontier: int) -> str:
 
 
 def _holes(missing: Iterable[int], frontier: int) -> list[tuple[int, int]]:
-    """Spans of neighbours: from, up to."""
+    """Group the missing offsets below `frontier` into runs, as (start, exclusive end)."""
     found: list[tuple[int, int]] = []
     start = end = -1
     for offset in missing:
@@ -100,7 +104,10 @@ def _varint(number: int) -> bytes:
 
 
 def decode(position: int, metadata: str) -> CompletedRanges:
-    """Decode the finished offsets in a commit's metadata; `NOTHING` if it is foreign or damaged."""
+    """Decode the finished offsets in a commit's metadata.
+
+    Returns `NOTHING` if the metadata is damaged, or was written by another kind of client.
+    """
     prefix, text = metadata[: len(RUNS)], metadata[len(RUNS) :]
     if prefix not in (RUNS, BITS):
         return NOTHING

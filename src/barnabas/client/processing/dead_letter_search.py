@@ -16,15 +16,15 @@ from barnabas.client.timeout import within
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 _PROBE = FetchConfig(fetch_max_wait_ms=0, fetch_max_bytes=1024, max_partition_fetch_bytes=1024)
-"""A broker returns the first batch even if it is larger."""
+"""Fetches as little as possible. A broker returns the first batch even if it is larger."""
 _PROBES_AT_ONCE = 16
 _PROBE_TIMEOUT_MS = 5000
 
 
 async def dead_letter_topics(cluster: Cluster, warn: Callable[[str], None]) -> list[str]:
-    """The topics that are named like a dead letter topic, or that begin with a dead letter.
+    """Return the topics that have a dead letter topic's name, or begin with a dead letter.
 
-    `warn` is called for each topic that could not be checked.
+    `warn` is called for each topic that could not be checked, unless access to it is denied.
     """
     topics = (await cluster.refresh(None)).topics
     names = sorted(each.name for each in topics if each.name and not each.is_internal)

@@ -1,7 +1,7 @@
-"""Reads a dead letter topic, and tracks which of its records were sent back.
+"""Reads a dead letter topic, and tracks which of its records were sent back (redriven).
 
-Progress is stored as the commit of a group named after the topic. The commit's metadata lists the
-later offsets that were sent back too (`completed_ranges`).
+Progress is stored as the committed offsets of a group that is named after the topic. Each commit's
+metadata lists the later offsets that were sent back too, encoded by `completed_ranges`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.share_tags import REDRIVE_GROUP_PREFIX
 
 NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)|(dlq|dead[._-]?letters?)([._-].*)?")
-"""What dead letter topics are called."""
+"""Matches the usual names of dead letter topics."""
 _OUTSIDE = ("", -1)
 FIELDS = (
     "topic", "partition", "offset", "group", "attempts", "exception", "message", "redrives",
@@ -33,14 +33,17 @@ FIELDS = (
 
 
 class DeadLetter(NamedTuple):
-    """One dead letter."""
+    """One record of a dead letter topic, with the failure reason from its headers."""
 
     partition: int
     record: Record
     reason: Reason
 
     def field(self, name: str) -> str | None:
-        """The value of the filter field `name`, or None if it is absent. Raises `KeyError`."""
+        """Return the value of a field that filters can test, or None if it is absent.
+
+        Raises `KeyError` if `name` is not such a field.
+        """
         if name.startswith("header."):
             found = dict(self.record.headers).get(name.removeprefix("header."))
             return None if found is None else found.decode("utf-8", "replace")
@@ -57,7 +60,11 @@ Filter = Callable[[DeadLetter], bool]
 
 
 class Sent:
-    """Which letters of a topic were sent back."""
+    """The records of a dead letter topic that were sent back.
+
+    `known` has each partition's committed offset, with the later offsets that were sent back.
+    `firsts` has each partition's first offset.
+    """
 
     def __init__(
         self, known: Mapping[int, tuple[int, CompletedRanges]], firsts: Mapping[int, int]
@@ -77,7 +84,7 @@ class Sent:
         self._now.setdefault(partition, set()).add(offset)
 
     def to_commit(self, topic: str) -> dict[TopicPartition, OffsetAndMetadata]:
-        """The offsets to commit."""
+        """Return the offsets and metadata to commit, for the partitions passed to `add`."""
         found = {}
         for partition, now in self._now.items():
             position, gaps = self._known.get(partition, (0, NOTHING))
@@ -90,7 +97,7 @@ class Sent:
 
 
 class DeadLetterTopic:
-    """The dead letters of a topic, up to where it ends now."""
+    """The records of a dead letter topic, up to its end at the time of `open`."""
 
     def __init__(self, cluster: Cluster, topic: str) -> None:
         self._cluster = cluster
@@ -101,9 +108,9 @@ class DeadLetterTopic:
         self.sent = Sent({}, {})
 
     async def open(self, without: Container[int] = ()) -> DeadLetterTopic:
-        """Look where the topic begins and ends, and what was sent back. Raises `KafkaError`.
+        """Look up the topic's start and end offsets, and which records were sent back.
 
-        The partitions in `without` are left out.
+        The partitions in `without` are left out. Raises `KafkaError`.
         """
         state = await self._cluster.topic(self.topic)
         names = [
@@ -121,13 +128,16 @@ class DeadLetterTopic:
 
     @property
     def count(self) -> int:
-        """An upper bound of the number of dead letters; compaction and transactions leave gaps."""
+        """An upper bound on the number of dead letters. Compaction and transactions leave gaps."""
         return sum(self._ends.values()) - sum(self._starts.values())
 
     async def letters(
         self, filters: Sequence[Filter], *, with_sent: bool
     ) -> AsyncIterator[DeadLetter]:
-        """The dead letters that pass all filters. `with_sent` includes those already sent back."""
+        """Yield the dead letters that pass all filters.
+
+        Those that were already sent back are included only if `with_sent` is true.
+        """
         wanted = {name: at for name, at in self._starts.items() if at < self._ends[name]}
         async with Fetcher(self._cluster, FetchConfig(read_committed=True)) as fetcher:
             await fetcher.assign(wanted)

@@ -1,8 +1,8 @@
-"""Headers of dead letters: where a record came from, and why it failed. Pure.
+"""The headers of dead letters, which say where a record came from and why it failed. No I/O.
 
 The names follow Kafka Connect's (`__connect.errors.topic`, `.exception.class.name`, ...), with a
-prefix of our own: tools that know Connect's need one more prefix, and our dead letters are not
-mistaken for those of a connector. Numbers are decimal text, as Connect writes them.
+different prefix. A tool that knows Connect's headers therefore only needs one more prefix, and our
+dead letters are not mistaken for a connector's. Numbers are decimal text, as Connect writes them.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from barnabas.records.record import Headers, Record
 
 PREFIX = "__dlq.errors."
 REDRIVES = "__dlq.redrives"
-"""How often a record was sent back to its topic."""
+"""The header that counts how often a record was sent back to its topic."""
 MAX_MESSAGE_CHARS = 1_024
 MAX_TRACE_CHARS = 4_096
 _FOREIGN = ("__connect.errors.", "__streams.errors.")
-"""Kafka Connect's, and Kafka Streams' (KIP-1034); read, never written."""
+"""The prefixes of Kafka Connect and Kafka Streams (KIP-1034). They are read, but never written."""
 
 
 def describe_error(error: BaseException) -> tuple[str, str, str]:
-    """The class, the start of the message, and the end of the traceback."""
+    """Return an error's class name, the start of its message, and the end of its traceback."""
     name = f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
     try:
         message = str(error)
@@ -34,7 +34,7 @@ def describe_error(error: BaseException) -> tuple[str, str, str]:
         message = "(its __str__ failed)"
     try:
         trace = "".join(traceback.format_exception(error))
-    except Exception:  # from a custom __getattr__, for example
+    except Exception:  # formatting can fail, for example in a custom __getattr__
         trace = "".join(traceback.format_tb(error.__traceback__))
     return name, message[:MAX_MESSAGE_CHARS], trace[-MAX_TRACE_CHARS:]
 
@@ -62,7 +62,7 @@ def dead_letter_headers(
 
 
 class Reason(NamedTuple):
-    """The origin and failure reason in a dead letter's headers. Missing ones are None."""
+    """The origin and failure reason in a dead letter's headers. A missing field is None."""
 
     topic: str | None
     partition: int | None
@@ -77,7 +77,7 @@ class Reason(NamedTuple):
 
 
 def read_reason(headers: Headers) -> Reason:
-    """The reason in a dead letter's headers, from a consumer, a share group, Connect or Streams."""
+    """Parse the headers of a dead letter from a consumer, a share group, Connect or Streams."""
     found: dict[str, str] = {}
     redrives: str | None = None
     for name, value in headers:
@@ -102,14 +102,20 @@ def read_reason(headers: Headers) -> Reason:
 
 
 def has_record(letter: Record) -> bool:
-    """Whether a dead letter holds the failed record. A share group's may only say where it was."""
+    """Whether a dead letter contains the failed record.
+
+    A share group's dead letter may contain only the record's topic, partition and offset.
+    """
     names = {name.removeprefix(PREFIX) for name, _ in letter.headers}
     only_a_reference = "delivery.count" in names and "timestamp" not in names
     return not only_a_reference or letter.key is not None or letter.value is not None
 
 
 def redriven_headers(headers: Headers) -> Headers:
-    """Headers of a record that goes back to its topic: without the reason, counted."""
+    """Return the headers for a record that is sent back to its topic.
+
+    The failure reason is removed, and the `REDRIVES` count is incremented.
+    """
     again = read_reason(headers).redrives + 1
     prefixes = (PREFIX, *_FOREIGN)
     kept = [each for each in headers if not each[0].startswith(prefixes) and each[0] != REDRIVES]

@@ -11,11 +11,14 @@ from barnabas.client.producer.sender import Sender
 from barnabas.ports import Ports
 
 MAX_RECORD_BYTES = 100 * 1024 * 1024
-"""The reason headers make a dead letter larger than its record, so the topic's limit decides."""
+"""The producer's size limit. It is high so that the topic's own limit is the one that applies.
+
+The reason headers make a dead letter larger than the original record.
+"""
 
 
 class DlqWriter:
-    """A producer of dead letters: idempotent, acks=all."""
+    """An idempotent producer of dead letters, with acks=all."""
 
     def __init__(self, ports: Ports, setup: ConsumerSettings, topic: str) -> None:
         self._cluster = Cluster(ports, tuple(setup.addresses), setup.client)
@@ -24,8 +27,10 @@ class DlqWriter:
         self._sender: Sender | None = None
 
     async def open(self) -> None:
-        """Connect, and look the topic up, so that it is known now that it is there. Raises
-        `CannotConnect`, `KafkaError`."""
+        """Connect and look the topic up, so that a missing topic is reported before any failure.
+
+        Raises `CannotConnect` or `KafkaError`.
+        """
         await self._cluster.__aenter__()
         config = ProducerConfig(
             max_request_size=MAX_RECORD_BYTES, max_block_ms=self._cluster.config.api_timeout_ms
@@ -34,11 +39,13 @@ class DlqWriter:
         await self._sender.prepare(self._topic)
 
     async def write(self, event: Event, error: BaseException, attempts: int) -> None:
-        """Write a dead letter and wait for all in-sync replicas. Raises `ClientError`,
-        `KafkaError`.
+        """Write a dead letter, and wait until all in-sync replicas have it.
 
-        It keeps the key, and so the order per key. It is timestamped now, so retention starts now;
-        the original timestamp is in a header.
+        The dead letter keeps the record's key, which preserves the order per key. It is timestamped
+        when it is written, so that its retention starts then. The original timestamp is in a
+        header.
+
+        Raises `ClientError` or `KafkaError`.
         """
         assert self._sender is not None
         delivery = await self._sender.send(

@@ -1,4 +1,4 @@
-"""Decides what happens to a record whose handler failed. Pure."""
+"""Decides what happens to a record whose handler failed. No I/O."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class Reject(Exception):
 class RetryAfter(Exception):
     """Raise it in a `process` handler to retry the record after `delay_ms`.
 
-    With a `ShareConsumer` this uses up no attempt. With a `Consumer` it uses up one.
-    A `delay_ms` that is not a finite number raises `TypeError`.
+    With a `ShareConsumer` this does not count as an attempt. With a `Consumer` it does. A
+    `delay_ms` that is not a finite number raises `TypeError`.
     """
 
     def __init__(self, delay_ms: float, message: str = "") -> None:
@@ -40,11 +40,11 @@ def _whole_ms(delay_ms: float) -> int:
 
 
 class HandlerDidNotRun(TypeError):
-    """The handler returned a coroutine or a generator, whose work nobody would do."""
+    """The handler returned a coroutine or a generator, so its body was never run."""
 
 
 def check_result(result: object) -> None:
-    """Raises `HandlerDidNotRun`."""
+    """Raise `HandlerDidNotRun` if a handler's result is a coroutine or a generator."""
     if inspect.iscoroutine(result):
         result.close()
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
@@ -62,9 +62,11 @@ def leaves(error: BaseException) -> list[BaseException]:
 
 
 def as_failure(raised: BaseException) -> Exception:
-    """What a handler has raised, as an ordinary exception: it concerns the record, not the worker.
+    """Convert whatever a handler raised to an ordinary `Exception`.
 
-    A task group that holds only `Reject` and `RetryAfter` means the rejection, or the longest delay.
+    Even a `SystemExit` from a handler then fails only the record, not the worker. An exception
+    group that has only `Reject` and `RetryAfter` becomes the `Reject`, or else the `RetryAfter`
+    with the longest delay.
     """
     if isinstance(raised, ExceptionGroup):
         members = [as_failure(each) for each in leaves(raised)]
@@ -86,14 +88,15 @@ def as_failure(raised: BaseException) -> Exception:
 class Retry:
     """How `Consumer.process` retries a record.
 
-    A waiting record does not count against `concurrency`. It holds back only its key, or its
-    partition with order="partition".
+    A record that waits for a retry does not count against `concurrency`. It holds back only its
+    key, or its partition with order="partition".
 
     Args:
-        attempts: The attempts in one series.
-        backoff_ms: The first pause. Pauses double, with 20% jitter.
-        backoff_max_ms: The limit of the doubling.
-        delays_ms: After each of these delays, another series starts.
+        attempts: The number of attempts in one series.
+        backoff_ms: The pause after the first attempt. Pauses double, with 20% jitter.
+        backoff_max_ms: The limit up to which pauses double.
+        delays_ms: Longer waits between series. When a series has failed, the record waits for the
+            next of these delays, and then gets another series.
         only: The exception types to retry.
 
     Raises:
@@ -137,7 +140,7 @@ class SendToDlq(NamedTuple):
 
 
 class Stop(NamedTuple):
-    """There is no dead letter topic: end with the error, so that nothing is lost."""
+    """End `process` with the error. The record stays uncommitted, so it is not lost."""
 
 
 Verdict: TypeAlias = RetryLater | SendToDlq | Stop
@@ -151,12 +154,17 @@ def judge(
     dead_letter: bool,
     below: Callable[[int], int],
 ) -> Verdict:
-    """What to do after failed attempt number `attempts` (from 1)."""
-    if isinstance(error, HandlerDidNotRun):  # every record would become a dead letter
+    """Decide what to do with a record after failed attempt number `attempts` (from 1).
+
+    `dead_letter` says whether there is a dead letter topic. `below` supplies random numbers for the
+    jitter.
+    """
+    # Stop even if there is a dead letter topic, or every record would end up in it.
+    if isinstance(error, HandlerDidNotRun):
         return Stop()
     wanted = isinstance(error, (RetryAfter, retry.only)) and not isinstance(error, Reject)
     if isinstance(error, DeserializationError) and not error.retriable:
-        wanted = False  # the same bytes fail again
+        wanted = False  # the same bytes would fail again
     if wanted and attempts < retry.most:
         if isinstance(error, RetryAfter):
             return RetryLater(error.delay_ms)

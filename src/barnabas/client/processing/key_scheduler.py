@@ -1,9 +1,32 @@
-"""Decides which records may start and what may be committed. Pure.
+"""Decides which records may start, and what may be committed. No I/O.
 
-Records that must stay in order form a lane: one key of a partition, or a whole partition. One record of
-a lane runs or waits for a retry; the others queue behind it. A commit holds a partition's first
-unfinished offset and the finished ones above it (`completed_ranges`). A record is in flight from its
-start until a commit covers it; a crash repeats at most those.
+Records that must stay in order form a lane: one key of a partition, or a whole partition. Only the
+first record of a lane is ready, running or delayed, and the others queue behind it. A record
+without a lane is ready as soon as it is received.
+
+| state     | kept in                   | next                                              |
+|-----------|---------------------------|---------------------------------------------------|
+| queued    | its lane, in `_lanes`     | ready, when the record before it has finished     |
+| ready     | its partition's `ready`   | running, by `start`                               |
+| running   | counted in `running`      | finished by `finish`, or delayed by `again`       |
+| delayed   | `_delayed`                | ready, when its retry is due                      |
+| finished  | counted in `done`         | forgotten, when `settle` reports its commit       |
+
+A commit holds a partition's first unfinished offset, and in its metadata the finished offsets above
+that (see `completed_ranges`). One slow record therefore does not hold back the commits of the
+others.
+
+`start` takes the partitions in rotation, and keeps these limits:
+
+- At most `concurrency` records run.
+- At most `in_flight` records are running, or finished but uncommitted. That bounds the work that a
+  crash repeats.
+- A record starts only if the finished offsets will still fit in a commit's metadata. The first
+  unfinished record is exempt, so the partition cannot get stuck.
+
+When a partition is revoked (`close`), its waiting records are dropped, and its running ones may
+finish and be committed. When it is lost or repositioned (`end`), their results are not committed.
+They still block their lanes until they end, so that records of one key never run concurrently.
 """
 
 from __future__ import annotations
@@ -31,14 +54,14 @@ COMMIT_MS = 100
 
 
 class Limits(NamedTuple):
-    """Bounds of one `process` call."""
+    """The limits of one `process` call."""
 
     concurrency: int
-    """Records handled concurrently."""
+    """The most records that are handled concurrently."""
     in_flight: int
-    """Records begun and not known to be committed."""
+    """The most records that are running, or finished but not yet committed."""
     held: int
-    """Records in memory: those and what waits."""
+    """The most records in memory, running or waiting. `held_bytes` limits their size."""
     held_bytes: int
 
 
@@ -52,7 +75,7 @@ class WorkItem:
         self.part = part
         self.lane = lane
         self.attempts = 0
-        """How often it was begun."""
+        """How many times the handler was started for this record."""
         self.running = False
         self.size = len(event.key or b"") + len(event.value or b"")
 
@@ -68,36 +91,40 @@ class PartitionProgress:
         self.reached = start
         """The offset after the last received record."""
         self.known = known
-        """What an earlier owner has done already."""
+        """The offsets that an earlier run has finished, from the metadata of its last commit."""
         self.open: OrderedDict[int, WorkItem] = OrderedDict()
-        """What was received and is not done, in the order of offsets."""
+        """The records that were received and are not finished, by offset in ascending order."""
         self.ready: list[WorkItem] = []
-        """A heap: the lowest offset begins first, so that commits get on."""
+        """A heap of the records that can start. The lowest offset goes first, to advance commits.
+        """
         self.frontier = max(known.frontier, start)
         """The offset after the last started record. All finished ones are below it."""
         self.running = 0
         self.nbytes = 0
-        """The size of its records in memory."""
+        """The size of this partition's records in memory."""
         self.done = 0
-        """Done, and not known to be committed."""
+        """The number of records that are finished, but not yet committed."""
         self.pairs = 0
-        """An upper bound of the pairs of runs needed to encode the finished offsets."""
+        """An upper bound on the pairs of runs that `completed_ranges` needs for this partition."""
         self.closing = False
-        """Nothing more begins."""
+        """Whether the partition is being revoked, so that no more of its records start."""
         self.gone = False
-        """The partition was dropped, so its results are not committed."""
+        """Whether the partition was dropped, so that its results are not committed."""
         self.paused = False
         self.held = False
-        """Its backlog is full, so fetching is suspended."""
+        """Whether fetching is suspended, because the partition has too many waiting records."""
 
     @property
     def position(self) -> int:
-        """Everything below is done."""
+        """The first unfinished offset. All records below it are finished."""
         return next(iter(self.open), self.reached)
 
     @property
     def may_begin(self) -> bool:
-        """Whether the first that is ready may begin; what is done has to fit into a commit."""
+        """Whether the lowest ready record may start.
+
+        It may not if the finished offsets could then outgrow a commit's metadata.
+        """
         if not self.ready or self.closing or self.paused:
             return False
         offset, position = self.ready[0].event.offset, self.position
@@ -106,7 +133,7 @@ class PartitionProgress:
         return self.pairs + self.running < RUNS_FIT
 
     def to_commit(self) -> tuple[int, str]:
-        """What to commit: an offset and its metadata."""
+        """Return the offset to commit, and its metadata."""
         position = self.position
         if self.known.frontier > self.reached:
             rest = [offset for offset in self.known.missing if offset >= self.reached]
@@ -128,12 +155,12 @@ class KeyScheduler:
         self.parts: dict[TopicPartition, PartitionProgress] = {}
         self._turns: deque[PartitionProgress] = deque()
         self._lanes: dict[Lane, deque[WorkItem] | None] = {}
-        """The busy lanes, each with its queued records."""
+        """The busy lanes, each with its queued records, or None if it has none."""
         self._delayed: list[tuple[int, int, WorkItem]] = []
         self._number = 0
         self.running = 0
         self.done = 0
-        """Done, and not known to be committed; of all partitions that are not gone."""
+        """The number of finished but uncommitted records, in all tracked partitions."""
         self.waiting = 0
         self.partitions = 1
         """The number of assigned partitions, including those without records so far."""
@@ -151,8 +178,7 @@ class KeyScheduler:
         return part
 
     def close(self, name: TopicPartition) -> None:
-        """Revoke a partition: running records may finish, and the rest is left to the next
-        owner."""
+        """Revoke a partition. Running records may finish, and the rest go to the next owner."""
         part = self.parts.get(name)
         if part is not None and not part.closing:
             part.closing = True
@@ -160,7 +186,10 @@ class KeyScheduler:
             self._forget_waiting(part)
 
     def end(self, name: TopicPartition) -> list[WorkItem]:
-        """Drop a partition. Its running records still block their lanes, but are not committed."""
+        """Drop a partition, and return its unfinished records.
+
+        Its running records still block their lanes, but are not committed.
+        """
         self.close(name)
         part = self.parts.pop(name, None)
         if part is None:
@@ -171,7 +200,7 @@ class KeyScheduler:
         return list(part.open.values())
 
     def _forget_waiting(self, part: PartitionProgress) -> None:
-        """Drop what has not begun, wherever it waits."""
+        """Drop all records of the partition that are queued, ready or delayed."""
         for lane, followers in list(self._lanes.items()):
             if followers:
                 kept = deque(work for work in followers if work.part is not part)
@@ -197,9 +226,10 @@ class KeyScheduler:
     # -- records --
 
     def capacity(self, part: PartitionProgress | None = None) -> int:
-        """How many more records may be received of a partition; None: of one that is new.
+        """Return how many more records of a partition may be received.
 
-        Where there are several, one holds at most as much as it leaves free for the others.
+        Pass None for a partition that is not tracked yet. If several partitions are assigned, each
+        may hold at most as much as it leaves free, so that a slow one cannot crowd out the others.
         """
         limits = self._limits
         free = limits.held - self.running - self.waiting
@@ -213,13 +243,13 @@ class KeyScheduler:
         return max((free - (0 if part is None else len(part.open) - part.running)) // 2, 0)
 
     def received(self, part: PartitionProgress, events: Sequence[Event], reached: int) -> None:
-        """Records of a partition in the order of their offsets, and how far it was read."""
+        """Add a partition's next records, in offset order. `reached` is the position after them."""
         known = part.known
         skip = set(known.missing) if part.reached < known.frontier else None
         for event in events:
             offset = event.offset
             if skip is not None and offset < known.frontier and offset not in skip:
-                continue  # done before
+                continue  # finished earlier, according to the commit's metadata
             work = WorkItem(event, part, self._lane(part, event))
             part.open[offset] = work
             self.waiting += 1
@@ -228,7 +258,10 @@ class KeyScheduler:
         self.passed(part, reached)
 
     def passed(self, part: PartitionProgress, reached: int) -> None:
-        """The partition was read up to here; what was not received is not for us."""
+        """Record that the partition was read up to `reached`.
+
+        Offsets below it that were not received, such as transaction markers, count as finished.
+        """
         part.reached = max(part.reached, reached)
         if part.known is not NOTHING and part.reached >= part.known.frontier:
             part.known = NOTHING
@@ -298,7 +331,7 @@ class KeyScheduler:
 
     @property
     def starved(self) -> bool:
-        """Whether records wait for nothing but a commit."""
+        """Whether records are kept waiting only by the in-flight limit, and need a commit."""
         if self.running + self.done < self._limits.in_flight:
             return False
         return self.done > 0 and any(part.may_begin for part in self._turns)
@@ -315,7 +348,7 @@ class KeyScheduler:
         self._free(work)
 
     def again(self, work: WorkItem, due: int) -> None:
-        """Schedule a retry for `due` (ms). Only the record's lane waits."""
+        """Schedule a retry at the time `due` (ms). Only the record's lane waits for it."""
         part = self._ended(work)
         if part.closing:  # the next owner retries it
             self._weigh(work, -1)
@@ -333,7 +366,7 @@ class KeyScheduler:
         return part
 
     def next_due(self) -> int | None:
-        """When the next attempt is due, ms; None when nothing waits for a time."""
+        """Return the time (ms) at which the next retry is due, or None if no record is delayed."""
         return self._delayed[0][0] if self._delayed else None
 
     # -- fetching --
@@ -343,10 +376,14 @@ class KeyScheduler:
         part.paused = paused
 
     def holds(self) -> list[tuple[PartitionProgress, bool]]:
-        """The partitions to stop (True) or resume fetching. A full one resumes when it is half
-        empty."""
+        """Return the partitions whose fetching should be suspended (True) or resumed (False).
+
+        A partition is suspended when it has used up its `capacity`. It is resumed when its backlog
+        has fallen to half of the free capacity.
+        """
         found: list[tuple[PartitionProgress, bool]] = []
-        if self.partitions < 2:  # what is fetched has a bound, too
+        # A single partition cannot crowd out others, and prefetching has a limit of its own.
+        if self.partitions < 2:
             return found
         free = self._limits.held - self.running - self.waiting
         free_bytes = self._limits.held_bytes - self._bytes
@@ -363,11 +400,11 @@ class KeyScheduler:
     # -- commits --
 
     def mark(self) -> Mark:
-        """What a commit that is made now covers."""
+        """Return the number of finished records in each partition, at the start of a commit."""
         return [(part, part.done) for part in self.parts.values() if part.done]
 
     def settle(self, mark: Mark) -> None:
-        """The commit that began at `mark` has completed."""
+        """Record that the commit which began at `mark` has succeeded."""
         for part, done in mark:
             if not part.gone:
                 part.done -= done
@@ -377,8 +414,8 @@ class KeyScheduler:
     def commit_due(self, waited_ms: int) -> bool:
         """Whether to commit now, given how long the oldest finished record has waited.
 
-        Commit at once if nothing runs, or if records wait for the commit. Otherwise commit when a
-        quarter of the in-flight limit is finished, or after `COMMIT_MS`.
+        A commit is due immediately if nothing is running, or if records cannot start without it.
+        Otherwise it is due when a quarter of the in-flight limit is finished, or after `COMMIT_MS`.
         """
         if not self.done:
             return False

@@ -21,10 +21,10 @@ class TakenRecords(NamedTuple):
 
     assigned: AssignedPartition
     start: int
-    """The position before them."""
+    """The partition's position before these records."""
     events: list[Event]
     reached: int
-    """The position behind them."""
+    """The partition's position after these records."""
 
 
 class _Open(NamedTuple):
@@ -35,7 +35,7 @@ class _Open(NamedTuple):
 
 
 class PartitionQueues:
-    """The queues of all partitions."""
+    """The queues of all partitions, filled from `Engine.ready`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -46,8 +46,10 @@ class PartitionQueues:
         self._nbytes: dict[TopicPartition, int] = {}
 
     def sort(self) -> bool:
-        """Take over the fetched batches. True if the fetcher should be notified of the freed
-        capacity."""
+        """Move the engine's ready batches to their partitions' queues.
+
+        Returns True if that has freed prefetch capacity, so that the engine should fetch more.
+        """
         engine = self._engine
         while engine.ready:
             delivery = engine.ready.popleft()
@@ -61,7 +63,10 @@ class PartitionQueues:
         return True
 
     def nbytes_waiting(self, held: Container[TopicPartition]) -> int:
-        """Bytes that wait, as they were fetched; without those of partitions that are held or paused."""
+        """Return the fetched size of the queued batches.
+
+        Partitions that are paused, or whose fetching is suspended (`held`), are not counted.
+        """
         paused = {
             name
             for name, assigned in list(self._engine.subscriptions.held.items())
@@ -70,11 +75,15 @@ class PartitionQueues:
         return sum(n for name, n in self._nbytes.items() if name not in held and name not in paused)
 
     def names(self) -> list[TopicPartition]:
-        """Partitions of which something waits."""
+        """Return the partitions that have queued records."""
         return list({**self._queues, **self._open})
 
     def take(self, name: TopicPartition, limit: int) -> Iterator[TakenRecords]:
-        """Up to `limit` records of a partition. Raises `ClientError` for damaged data, each time."""
+        """Yield up to `limit` records of a partition, and advance its position.
+
+        Raises `ClientError` for a damaged batch. The batch stays queued, so every call raises
+        again.
+        """
         current = self._engine.subscriptions.held.get(name)
         while limit > 0 and not (current is not None and current.paused):
             piece = self._open.pop(name, None) or self._next(name)

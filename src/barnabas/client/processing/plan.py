@@ -1,4 +1,4 @@
-"""What a caller of `process` asks for."""
+"""The arguments of `process`, validated, and the limits that follow from them."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ from barnabas.client.processing.key_scheduler import ORDERS, Limits, Order
 
 LEAST_HELD = 1_000
 HELD_FACTOR = 10
-"""So that enough keys are seen to keep all handlers at work."""
+"""The scheduler may hold this many times as many records as can be in flight.
+
+It needs to see enough different keys to keep all handlers busy.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessSetup:
-    """The arguments of `process` that say how handler processes begin and end."""
+    """The arguments of `process` that control how handler processes start and are replaced."""
 
     initializer: Callable[[], object] | None = None
     max_jobs: int | None = None
 
     def check(self, processes: int) -> None:
-        """Raises `ValueError`, `TypeError`."""
+        """Raise `ValueError` or `TypeError` if the arguments are invalid with `processes`."""
         if self.initializer is not None and (
             not callable(self.initializer) or runs_on_loop(self.initializer)
         ):
@@ -37,10 +40,10 @@ class ProcessSetup:
 
 @dataclass(frozen=True, slots=True)
 class ProcessingPlan:
-    """The arguments of `Consumer.process`, checked."""
+    """The validated arguments of `Consumer.process`."""
 
     handler: Callable[[Event[Any, Any]], Any]
-    """Receives deserialized events."""
+    """The application's handler, which receives deserialized events."""
     concurrency: int = 16
     order: Order = "key"
     processes: int = 0
@@ -65,7 +68,7 @@ class ProcessingPlan:
         self.process_setup.check(self.processes)
 
     def limits(self, held_bytes: int) -> Limits:
-        """The bounds that follow; without `max_in_flight` it is `concurrency`."""
+        """Return the scheduler's limits. `max_in_flight` defaults to `concurrency`."""
         in_flight = self.concurrency if self.max_in_flight is None else self.max_in_flight
         held = max(LEAST_HELD, HELD_FACTOR * max(in_flight, self.concurrency))
         return Limits(self.concurrency, in_flight, held, held_bytes)

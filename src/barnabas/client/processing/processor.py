@@ -1,7 +1,30 @@
 """Runs `Consumer.process` on the caller's event loop.
 
-Records go from `PartitionQueues` through `KeyScheduler` to a `Runner`. A result goes back to the
-scheduler, and from there to a commit; a record that keeps failing goes to `DlqWriter` first.
+```
+Engine.ready ──► PartitionQueues ──► KeyScheduler ──► Runner ──► handler
+                                       │     ▲                      │
+                       commit ◄────────┘     └─── result or retry ◄─┘
+```
+
+A record that keeps failing is written to the dead letter topic by `DlqWriter`, and only then counts
+as finished. Without a dead letter topic, its error ends the call.
+
+Most of the work is done in `_turn`, which runs whenever something has changed: records have
+arrived, a handler has ended, a timer has fired, or the assignment is different. The engine runs in
+another thread, so each turn first compares the engine's partitions with the scheduler's:
+
+| the partition was | detected by                    | its running handlers                       |
+|-------------------|--------------------------------|--------------------------------------------|
+| revoked           | `token` is None                | may finish; their results can be committed |
+| lost              | `gone` is set                  | are cancelled; nothing is committed        |
+| moved by a seek   | `position` is not `reached`    | are cancelled; nothing is committed        |
+
+Progress is published to each `AssignedPartition`, from where the engine commits it. The processor
+starts one commit at a time. Without a group or without auto-commit it starts none, and finished
+records stop counting against `max_in_flight` as if they were committed.
+
+`stopping` describes how the call ends. The positions are then moved back to the first unfinished
+records, so that a later call continues from them.
 """
 
 from __future__ import annotations
@@ -42,18 +65,24 @@ from barnabas.wire.partitions import TopicPartition
 
 _log = logging.getLogger("barnabas.client.consumer")
 AHEAD_BYTES = 4 * 1024 * 1024
-"""The limit of fetched bytes, in addition to the records held."""
+"""No more batches are taken from the engine while this many bytes wait in `PartitionQueues`.
+
+These bytes are in addition to the records that the scheduler holds.
+"""
 PAUSE_MS = 100
-"""Between commits that fail, and between looks at whether the end is reached."""
+"""The pause after a failed commit, and the interval of the checks for `until_end`."""
 
 
 class Processor(Stoppable[None]):
-    """One call of `process`. Methods are for its loop; `wake` and `stop` for any thread."""
+    """One call of `Consumer.process`.
+
+    Its methods must run on its event loop, except `wake` and `stop`, which any thread may call.
+    """
 
     def __init__(
         self, running: ConsumerRuntime, setup: ConsumerSettings, plan: ProcessingPlan
     ) -> None:
-        """Call it on the loop. Raises `ValueError`."""
+        """Call this on the event loop that will run the processor. Raises `ValueError`."""
         self._running = running
         self._engine = running.engine
         self._plan = plan
@@ -61,7 +90,8 @@ class Processor(Stoppable[None]):
         config, handler = setup.config, plan.handler
         if setup.decoder is not None:
             handler = setup.decoder.before(handler)
-        if not plan.processes:  # those would have to set up OpenTelemetry of their own
+        # Handler processes are not traced, because each would need its own OpenTelemetry setup.
+        if not plan.processes:
             handler = traced(handler, config.group_id)
         self._runner = runner_for(
             handler, loop, plan.concurrency, plan.processes, self._ended, plan.process_setup
@@ -133,7 +163,10 @@ class Processor(Stoppable[None]):
                 self._runner.cancel(work)
 
     def _recall(self, works: Iterable[WorkItem]) -> list[WorkItem]:
-        """Take back the records of closed partitions that no handler has started."""
+        """Take back from the runner those of `works` that no handler has started, and return them.
+
+        Their partitions must be closed already, so that the scheduler drops them.
+        """
         recalled = self._runner.recall(set(works))
         for work in recalled:
             self._scheduler.again(work, 0)
@@ -165,7 +198,7 @@ class Processor(Stoppable[None]):
         task.add_done_callback(self._tasks.discard)
         return task
 
-    # -- a turn --
+    # -- reacting to changes --
 
     def _turn(self) -> None:
         """React to new records, results and assignments."""
@@ -182,10 +215,10 @@ class Processor(Stoppable[None]):
             self._stopping |= not any(part.open for part in self._scheduler.parts.values())
 
     def _raise_errors(self) -> None:
-        """Raise the consumer's next error; only log a transient one."""
+        """Raise the consumer's next error. Transient errors are only logged."""
         try:
             self._engine.raise_errors()
-        except CommitRefused as error:  # a listener's, of partitions that are gone
+        except CommitRefused as error:  # from a listener's commit for lost partitions
             _log.warning("while processing: %s", error)
         except KafkaError as error:
             if not error.code.retriable or self._engine.fatal is error:
@@ -196,7 +229,8 @@ class Processor(Stoppable[None]):
         """Apply seeks, pauses, revocations and losses to the scheduler."""
         for name, part in list(self._scheduler.parts.items()):
             assigned = self._assigned[name]
-            if assigned.gone or assigned.position != part.reached:  # lost or sought
+            # The partition was lost, or a seek has moved its position.
+            if assigned.gone or assigned.position != part.reached:
                 self._cancel([work for work in self._scheduler.end(name) if work.running])
             elif assigned.token is None:  # being revoked
                 self._close(name)
@@ -265,7 +299,7 @@ class Processor(Stoppable[None]):
     # -- handlers that have ended --
 
     def _ended(self, work: WorkItem, error: BaseException | None) -> None:
-        """A handler has returned, or raised."""
+        """Apply a handler's outcome: finish, retry or dead-letter the record, or stop."""
         self._on_change.set()
         if error is None or work.part.gone:
             self._cancelled.discard(work)
@@ -291,7 +325,7 @@ class Processor(Stoppable[None]):
             _log.warning("%s failed during the stop, and will run again: %r", where, error)
             self._scheduler.again(work, 0)
         elif isinstance(verdict, Stop):
-            _log.error("attempt %d at %s failed, the last: %r", work.attempts, where, error)
+            _log.error("attempt %d at %s failed, and was the last: %r", work.attempts, where, error)
             self._scheduler.again(work, 1 << 62)
             self._fail(error)
         else:
@@ -318,7 +352,7 @@ class Processor(Stoppable[None]):
     # -- commits --
 
     def _publish(self, part: PartitionProgress) -> None:
-        """Tell the engine what may be committed."""
+        """Store the partition's progress where the engine's next commit will find it."""
         assigned = self._assigned[part.name]
         offset, metadata = part.to_commit()
         progress = OffsetAndMetadata(
@@ -350,13 +384,16 @@ class Processor(Stoppable[None]):
         if self._commits:
             try:
                 await self._on_engine(self._engine.commits.commit_processed(None))
-            except CommitRefused:  # the next turn drops the lost partitions
+            except CommitRefused:  # the next `_turn` drops the lost partitions
                 self._commit_not_before = self._clock.monotonic_ms() + PAUSE_MS
                 return
             except KafkaError as error:
                 self._commit_not_before = self._clock.monotonic_ms() + PAUSE_MS
                 if error.code == ErrorCode.OFFSET_METADATA_TOO_LARGE and not self._omit_metadata:
-                    _log.warning("offset.metadata.max.bytes: a crash will repeat more records")
+                    _log.warning(
+                        "the broker's offset.metadata.max.bytes is too small to list the finished "
+                        "records in commits, so a crash will repeat more records"
+                    )
                     self._omit_metadata = True
                 elif not error.code.retriable:
                     self._fail(error)
@@ -368,7 +405,7 @@ class Processor(Stoppable[None]):
         self._scheduler.settle(mark)
 
     async def commit(self) -> None:
-        """Commit what is done, now. Raises as the consumer's `commit` does."""
+        """Commit the finished records now. Raises the same errors as `Consumer.commit`."""
         mark = self._mark()
         if self._running.engine.config.group_id is not None:
             await self._on_engine(self._engine.commits.commit_processed(None))

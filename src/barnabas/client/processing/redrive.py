@@ -1,4 +1,4 @@
-"""Sends dead letters back to where they came from."""
+"""Redrives dead letters: sends them back to the topics that they came from."""
 
 from __future__ import annotations
 
@@ -21,28 +21,31 @@ Editor = Callable[[bytes | None], bytes | None]
 
 
 class RedrivePlan(NamedTuple):
-    """Which letters to send, and how."""
+    """Which dead letters to send back, and how. Without `execute`, they are only listed."""
 
     filters: Sequence[Filter]
     to: str | None
     """A topic to use instead of the original one."""
     editor: Editor | None
     rate: float | None
-    """Records per second at most."""
+    """The most records to send per second."""
     limit: int | None
     again: bool
-    """Also what was sent back already."""
+    """Whether to include dead letters that were sent back before."""
     execute: bool
 
 
 class Move(NamedTuple):
-    """A dead letter and its destination; None if its origin is unknown or it lacks the record."""
+    """A dead letter and its destination topic.
+
+    `to` is None if the original topic is unknown, or if the dead letter lacks the failed record.
+    """
 
     letter: DeadLetter
     to: str | None
 
     def as_json(self) -> dict[str, Any]:
-        """For `-o json`."""
+        """Return the move as the command line prints it with `-o json`."""
         reason = self.letter.reason
         return {
             "partition": self.letter.partition,
@@ -64,7 +67,7 @@ class Outcome:
     without_record: int = 0
 
     def failed_in(self) -> dict[str, set[str | None]]:
-        """By destination, the groups in which its records failed."""
+        """Return, for each destination topic, the groups in which its records failed."""
         found: dict[str, set[str | None]] = {}
         for letter, to in self.moves:
             if to is not None:
@@ -78,10 +81,10 @@ async def redrive(
     plan: RedrivePlan,
     progress: Callable[[int, int], None] | None = None,
 ) -> Outcome:
-    """Send the letters that pass the filters, or only list them.
+    """Send back the dead letters that pass the plan's filters, or only list them.
 
-    `progress` is called with the number sent and the total.
-    Raises `KafkaError` and `ClientError`; what was acknowledged before is remembered as sent.
+    `progress` is called with the number sent and the total. Raises `KafkaError` or `ClientError`.
+    Records that were acknowledged before the error are still recorded as sent.
     """
     outcome = Outcome([])
     async for letter in dlq.letters(plan.filters, with_sent=plan.again):
@@ -102,7 +105,7 @@ async def redrive(
             began = clock.monotonic_ms()
             size = ROUND if plan.rate is None else max(1, min(ROUND, int(plan.rate)))
             if plan.editor is not None:
-                size = 1  # what was edited is sent before the next is
+                size = 1  # send each edited record before the next is edited
             for first in range(0, len(moves), size):
                 part = moves[first : first + size]
                 if plan.rate is not None:
@@ -117,7 +120,7 @@ async def redrive(
 async def _send(
     sender: Sender, dlq: DeadLetterTopic, moves: Sequence[Move], plan: RedrivePlan, outcome: Outcome
 ) -> None:
-    """Send these, in order, and remember all that were acknowledged, even if others fail."""
+    """Send these records in order. Record the acknowledged ones as sent, even if others fail."""
     under_way = []
     done: list[DeadLetter] = []
     failures: list[Exception] = []

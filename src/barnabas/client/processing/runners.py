@@ -1,4 +1,8 @@
-"""Where handlers run: on the event loop, in threads, or in processes."""
+"""Runs the handlers of `process`: on the event loop, in threads, or in processes.
+
+The grace time, in this file, is how long a stopping `process` waits for running handlers (see
+`stopping`).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ from barnabas.host.system.lifecycle import raised_by_signal
 Handler: TypeAlias = Callable[[Event], Any]
 SETTLE_S = 1.0
 EXIT_MS = 5_000
-"""How long idle processes get to exit even if the grace time is over."""
+"""How long idle processes get to exit, even if the grace time is over."""
 
 
 class Work(Protocol):
@@ -36,12 +40,12 @@ class Work(Protocol):
 
     @property
     def size(self) -> int:
-        """The bytes of its key and value."""
+        """The size of the event's key and value, in bytes."""
 
 
 W = TypeVar("W", bound=Work)
 Ended: TypeAlias = Callable[[W, BaseException | None], None]
-"""Called on the loop when a handler ends, with its exception if it raised."""
+"""Called on the event loop when a handler ends, with its exception if it raised one."""
 
 
 class Runner(Protocol[W]):
@@ -49,14 +53,16 @@ class Runner(Protocol[W]):
 
     @property
     def capacity(self) -> int:
-        """How many handlers it can run now or start soon."""
+        """How many calls the runner can run now or start soon."""
 
     async def open(self) -> None:
-        """Make sure that handlers can run at all, so that no record is blamed for it. Raises
-        `ClientError`."""
+        """Check that the handler can run at all. Raises `ClientError`.
+
+        Without this check, a setup error would count as a failure of the first records.
+        """
 
     def start(self, works: Sequence[W]) -> None:
-        """Start the handlers. Each one's end is reported later."""
+        """Start a call for each of `works`. The end of each is reported to the `Ended` callback."""
 
     def recall(self, works: Container[W]) -> list[W]:
         """Take back the calls that have not started. No result is reported for them."""
@@ -65,10 +71,10 @@ class Runner(Protocol[W]):
         """Cancel the handler if possible; its result is not needed."""
 
     async def settle(self) -> None:
-        """At the end of the grace time: wait a moment for what was cancelled to end."""
+        """Deal with cancelled calls at the end of the grace time: wait briefly, or kill them."""
 
     async def close(self, grace_left_ms: Callable[[], int], /) -> None:
-        """Free its resources. It waits for idle processes to exit, but not for running handlers."""
+        """Free the runner's resources. Waits for idle processes, but not for running handlers."""
 
 
 def runner_for(
@@ -81,9 +87,11 @@ def runner_for(
     event_type: type[tuple[Any, ...]] = Event,
     timeout_ms: int | None = None,
 ) -> Runner[W]:
-    """The runner for a handler. Raises `ValueError` for a coroutine that is to run elsewhere.
+    """Create the runner that suits a handler.
 
-    Only processes enforce `timeout_ms` themselves, because only they know when a call starts.
+    Raises `ValueError` for a coroutine function with `processes`. `timeout_ms` applies only to
+    processes, because only their pool knows when a call really starts. For the other runners, the
+    caller must enforce it.
     """
     if runs_on_loop(handler):
         if processes:
@@ -99,8 +107,9 @@ def runner_for(
 class CoroutineRunner(Generic[W]):
     """Runs the calls of a coroutine function in tasks.
 
-    A task costs more than a short call. So after a call that never waited and has changed no context
-    variable, its task goes on with the next one.
+    Creating a task costs more than a short call, so each `start` begins with one task for all its
+    calls. That task continues with the next call as long as no call suspends or changes a context
+    variable. Otherwise the remaining calls get a task each.
     """
 
     capacity = sys.maxsize
@@ -111,18 +120,18 @@ class CoroutineRunner(Generic[W]):
         self._ended = ended
         self._tasks: dict[W, asyncio.Task[Any]] = {}
         self._queues: dict[asyncio.Task[None], deque[W]] = {}
-        """The calls of each `start` that have not begun, by its task."""
+        """For the task of each `start`, the calls that have not begun yet."""
 
     async def open(self) -> None:
         """Do nothing: this runner needs no setup."""
 
     def start(self, works: Sequence[W]) -> None:
-        """See `Runner`."""
+        """Start one task for these calls, and arrange for more if it does not finish them."""
         if not works:
             return
         queue = deque(works)
         task = self._loop.create_task(self._run(queue))
-        if queue:  # an eager task has begun already
+        if queue:  # an eager task may have emptied the queue already
             self._queues[task] = queue
         if len(works) > 1:
             self._loop.call_soon(self._spread, task)
@@ -134,7 +143,7 @@ class CoroutineRunner(Generic[W]):
             self.start([queue.popleft()])
 
     def recall(self, works: Container[W]) -> list[W]:
-        """See `Runner`."""
+        """Take back those of `works` that have not started."""
         found = [
             (queue, work) for queue in self._queues.values() for work in queue if work in works
         ]
@@ -162,18 +171,18 @@ class CoroutineRunner(Generic[W]):
             self._queues.pop(task, None)
 
     def cancel(self, work: W) -> None:
-        """Cancel the task. That is reported like any other failure."""
+        """Cancel the call's task. The cancellation is reported like any other failure."""
         task = self._tasks.get(work)
         if task is not None and not task.cancel():
             self._tasks.pop(work, None)
 
     async def settle(self) -> None:
-        """See `Runner`. A handler that ignores cancellation keeps running."""
+        """Wait up to `SETTLE_S` for the tasks. A handler that ignores cancellation runs on."""
         if self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=SETTLE_S)
 
     async def close(self, _grace_left_ms: Callable[[], int]) -> None:
-        """Cancel what is left."""
+        """Cancel the remaining tasks, and drop the calls that have not started."""
         for task in self._tasks.values():
             task.cancel()
         self._tasks.clear()
@@ -202,7 +211,7 @@ class ThreadRunner(Generic[W]):
         """Do nothing: this runner needs no setup."""
 
     def start(self, works: Sequence[W]) -> None:
-        """See `Runner`."""
+        """Submit each call to the thread pool."""
         for work in works:
             self._threads.submit(partial(self._run, work.event), self._notifier(work))
 
@@ -217,23 +226,24 @@ class ThreadRunner(Generic[W]):
         return done
 
     def recall(self, _works: Container[W]) -> list[W]:
-        """Take back nothing: each call has a thread and starts at once."""
+        """Take back nothing, because each call gets a thread and starts immediately."""
         return []
 
     def cancel(self, work: W) -> None:
-        """A thread cannot be ended."""
+        """Do nothing, because a thread cannot be stopped."""
 
     async def settle(self) -> None:
-        """Nothing was cancelled."""
+        """Do nothing, because no call was cancelled."""
 
     async def close(self, _grace_left_ms: Callable[[], int]) -> None:
-        """See `Runner`."""
+        """Close the pool. Wait for its threads only if no handler is still running."""
         self._threads.close(wait=self._threads.unfinished == 0)
 
 
 class ProcessRunner(Generic[W]):
-    """Runs a CPU-bound function in processes. The handler and its errors are pickled; records are sent in
-    chunks.
+    """Runs a CPU-bound function in a pool of processes.
+
+    The handler and its errors are pickled. Records are sent to the processes in chunks.
     """
 
     def __init__(
@@ -245,7 +255,8 @@ class ProcessRunner(Generic[W]):
         setup: ProcessSetup,
         timeout_ms: int | None,
     ) -> None:
-        from barnabas.host.subprocesses.processes import (  # what few consumers need, not cheap
+        # Imported here, because the import is slow and few consumers need it.
+        from barnabas.host.subprocesses.processes import (
             Job,
             ProcessPool,
         )
@@ -264,11 +275,11 @@ class ProcessRunner(Generic[W]):
 
     @property
     def capacity(self) -> int:
-        """See `Runner`."""
+        """How many calls the pool can run now or start soon."""
         return self._pool.capacity
 
     async def open(self) -> None:
-        """See `Runner`: start a process and send it the handler."""
+        """Start a process and send it the handler. Raises `ClientError` if that fails."""
         try:
             await self._pool.open()
         except Exception as error:
@@ -283,11 +294,11 @@ class ProcessRunner(Generic[W]):
             ) from error
 
     def start(self, works: Sequence[W]) -> None:
-        """See `Runner`."""
+        """Submit the calls to the pool."""
         self._pool.submit(self._job(work, tuple(work.event), work.size) for work in works)
 
     def recall(self, works: Container[W]) -> list[W]:
-        """See `Runner`."""
+        """Take back those of `works` that no process has started."""
         return self._pool.withdraw(works)
 
     def cancel(self, work: W) -> None:
@@ -298,12 +309,15 @@ class ProcessRunner(Generic[W]):
         self._pool.kill_busy()
 
     async def close(self, grace_left_ms: Callable[[], int]) -> None:
-        """See `Runner`."""
+        """Wait for idle processes to exit, for the grace time or at least `EXIT_MS`."""
         least_ms = monotonic_ms() + EXIT_MS
         await self._pool.finish(lambda: grace_left_ms() > 0 or monotonic_ms() < least_ms)
 
 
 def _call(handler: Handler, event_type: Any, fields: tuple[Any, ...]) -> None:
-    """Runs in the process. A plain tuple is pickled in half the time of an `Event`."""
+    """Call the handler, in the worker process.
+
+    The event arrives as a plain tuple, which is pickled in half the time of an `Event`.
+    """
     if (result := handler(event_type._make(fields))) is not None:
         check_result(result)

@@ -1,8 +1,34 @@
-"""The one way in which `process` stops, for both kinds of consumer and both APIs.
+"""How `process` stops, for the consumer and the share consumer, with and without asyncio.
 
-Whatever asks for it, a processor takes no more records, gives running handlers a grace time, stores
-the results, hands back the rest, and lets handler processes exit. Then the cause takes its course:
-`stop_processing` returns, an exception is raised, and SIGTERM ends the program with status 0.
+`Stoppable.run` takes a processor through the same phases, whatever the cause of the stop:
+
+| phase    | method   | what happens                                                           |
+|----------|----------|------------------------------------------------------------------------|
+| opening  | `_open`  | The runner and other resources are set up.                             |
+| working  | `_turn`  | Runs after every change, until `_stopping` is set or an error occurs.  |
+| draining | `_drain` | No new record starts. Running handlers get the grace time to finish.   |
+|          |          | Their results are stored, and all other records are handed back.       |
+| ending   | `_end`   | Handler processes exit, and resources are freed.                       |
+
+The grace time is `revoke.timeout.ms`. Draining and ending also run after an error or a
+cancellation, so that finished work is not repeated. The cause takes effect only afterwards:
+
+| cause                                | effect                                                |
+|--------------------------------------|-------------------------------------------------------|
+| `stop_processing`, closing           | `process` returns.                                    |
+| an error, or cancellation            | The exception is raised.                              |
+| SIGTERM                              | The program exits, with status 0 if nothing failed.   |
+| Ctrl-C                               | The signal has its usual effect.                      |
+
+A second Ctrl-C ends the grace time. A second SIGTERM does not, because a wrapper process may
+forward the same signal. Signals are deferred by `host/system/stop_signals.py`, which leaves the
+program's own signal handlers alone.
+
+A handler that fails after a stop signal does not use up its record's attempts. The signal may have
+killed the handler's child processes too, which is not the record's fault.
+
+`run_on_loop` runs a processor for the asyncio API. `run_blocking` runs it in another thread, and
+keeps the calling thread free to handle signals.
 """
 
 from __future__ import annotations
@@ -24,7 +50,10 @@ T = TypeVar("T")
 
 
 class Waiter:
-    """The thread that waits for a blocking `process`. Signal handlers run there, when it wakes."""
+    """Blocks the thread that called a blocking `process`, and lets it handle signals.
+
+    Python runs signal handlers only in the main thread, and only when that thread is awake.
+    """
 
     def __init__(self) -> None:
         self._calls: SimpleQueue[Latch] = SimpleQueue()
@@ -33,7 +62,9 @@ class Waiter:
     def wait(self) -> None:
         """Wait for `release`."""
         while not self._is_released:
-            with suppress(Empty):  # a signal that the kernel gave to another thread wakes nobody
+            # Wake up every second, because a signal that the kernel delivers to another thread does
+            # not end this wait.
+            with suppress(Empty):
                 self._calls.get(timeout=1).set()
 
     def release(self) -> None:
@@ -42,13 +73,19 @@ class Waiter:
         self._calls.put(Latch())
 
     def handle_signals(self) -> None:
-        """From another thread: wait until the signals that have arrived are handled."""
+        """Wake the waiting thread, and wait until it has handled any pending signals.
+
+        Call this from another thread.
+        """
         self._calls.put(awake := Latch())
         awake.wait(2)
 
 
 class Stoppable(Generic[T]):
-    """One call of `process`, on the loop on which it is created. It returns a T."""
+    """The base of both processors: one call of `process`, whose result is a T.
+
+    It runs on the event loop on which it is created.
+    """
 
     def __init__(self, clock: Clock, grace_ms: int) -> None:
         self.loop = asyncio.get_running_loop()
@@ -57,7 +94,7 @@ class Stoppable(Generic[T]):
         self._on_change = asyncio.Event()
         self._finished = asyncio.Event()
         self.ended = Latch()
-        """For other threads: set when `run` is over."""
+        """Set when `run` has ended. Other threads can wait for it."""
         self._woken = self._stopping = False
         self._deadline_ms: int | None = None
         self._error: BaseException | None = None
@@ -68,10 +105,10 @@ class Stoppable(Generic[T]):
     # -- from any thread, and from signal handlers --
 
     def wake(self) -> None:
-        """Schedule a turn."""
+        """Schedule a call of `_turn`."""
         if not self._woken:
             self._woken = True
-            with suppress(RuntimeError):  # the loop is closed
+            with suppress(RuntimeError):  # the event loop is closed
                 self.loop.call_soon_threadsafe(self._on_change.set)
 
     def stop(self) -> None:
@@ -80,15 +117,19 @@ class Stoppable(Generic[T]):
         self.wake()
 
     def terminate(self) -> None:
-        """`stop`, for SIGTERM.
+        """Stop because of SIGTERM.
 
-        A second one changes nothing: a wrapper may forward the same signal.
+        A second call changes nothing, because a wrapper process may forward the same signal.
         """
         self.terminated = True
         self.stop()
 
     def interrupt(self) -> None:
-        """`stop`, for Ctrl-C. A second one ends the grace time, and a third is not deferred."""
+        """Stop because of Ctrl-C.
+
+        A second call ends the grace time, and restores the signal's usual action for a third
+        Ctrl-C.
+        """
         if self.interrupted:
             sigint.restore()
             self.hurry()
@@ -96,14 +137,14 @@ class Stoppable(Generic[T]):
         self.stop()
 
     def hurry(self) -> None:
-        """`stop`, without a grace time."""
+        """Stop, and end the grace time now."""
         self._deadline_ms = self._clock.monotonic_ms()
         self.stop()
 
-    # -- on the loop --
+    # -- on the event loop --
 
     async def stopped(self) -> None:
-        """`stop`, and wait until it is over."""
+        """Stop, and wait until `run` has ended."""
         self.stop()
         await self._finished.wait()
 
@@ -141,7 +182,7 @@ class Stoppable(Generic[T]):
             await self._on_change.wait()
 
     def _grace_left_ms(self) -> int:
-        """The grace time begins with the first call."""
+        """Return the remaining grace time. The first call starts it."""
         if self._deadline_ms is None:
             self._deadline_ms = self._clock.monotonic_ms() + self._grace_ms
         return max(0, self._deadline_ms - self._clock.monotonic_ms())
@@ -155,13 +196,21 @@ class Stoppable(Generic[T]):
             timer.cancel()
 
     def _is_signalled(self) -> bool:
-        """Failures do not count then: the signal may have killed a handler's child processes too."""
+        """Whether SIGTERM or Ctrl-C has arrived.
+
+        A handler's failure does not count then, because the signal may have killed the handler's
+        child processes too.
+        """
         if self.waiter is not None and not self._stopping:
             self.waiter.handle_signals()
         return self.terminated or self.interrupted
 
     def _is_cut_short(self, error: BaseException) -> bool:
-        """Whether the program's end has hit a handler, which is not the record's failure."""
+        """Whether a handler's error came from a signal handler or from cancelling `process`.
+
+        Such an error is not the record's failure. An exception from a signal handler also becomes
+        the error that ends `process`.
+        """
         if isinstance(error, Interrupted):
             self._fail(error.args[0])
             return True
@@ -174,11 +223,11 @@ class Stoppable(Generic[T]):
         self.stop()
 
     async def _open(self) -> None:
-        """Prepare the work."""
+        """Set up the runner and other resources, before the first `_turn`."""
         raise NotImplementedError
 
     def _turn(self) -> None:
-        """React to whatever has changed."""
+        """React to new records, ended handlers and other changes. Called after each wake-up."""
         raise NotImplementedError
 
     async def _drain(self) -> None:
@@ -194,13 +243,13 @@ class Stoppable(Generic[T]):
 
 
 class Interrupted(Exception):
-    """Its argument was raised by a signal handler while a coroutine handler happened to run."""
+    """Wraps an exception that a signal handler raised while a coroutine handler was running."""
 
 
 async def run_on_loop(processor: Stoppable[T]) -> T:
-    """Run a processor in the caller's task.
+    """Run a processor in the caller's task, and defer SIGTERM and Ctrl-C until it has stopped.
 
-    Ctrl-C is deferred too, or `asyncio.run` could cancel the handlers along with all other tasks.
+    If Ctrl-C were not deferred, `asyncio.run` could cancel the handlers along with all other tasks.
     """
     status = 0
     try:
@@ -208,28 +257,33 @@ async def run_on_loop(processor: Stoppable[T]) -> T:
             result = await processor.run()
     except Exception:
         status = 1
-        if processor.terminated or processor.interrupted:  # nobody may get to see the error
+        # Log the error, because the program may exit before anything reports it.
+        if processor.terminated or processor.interrupted:
             logging.getLogger("barnabas.client").exception("process() failed while it stopped")
         raise
     finally:
         if processor.terminated and not sigterm.is_active:
-            # From the loop itself, so that `asyncio.run` cancels every task and they clean up.
+            # Exit from an event loop callback, so that `asyncio.run` cancels every task and they
+            # can clean up.
             processor.loop.call_soon(sys.exit, status)
         elif processor.interrupted and not sigint.is_active:
             sigint.deliver()
     if not (processor.terminated or processor.interrupted):
         return result
-    while True:  # the program must not go on, or end while another processor is still stopping
+    # After a signal, the caller must not continue. Cancel it, but only when no other processor is
+    # still stopping, because the program could end with it.
+    while True:
         await HostClock(processor.loop).sleep(50)
         if not sigterm.is_active:
             raise asyncio.CancelledError
 
 
 def run_blocking(create: Callable[[], Stoppable[T]]) -> T:
-    """Create a processor on a loop in another thread, and wait for it.
+    """Create a processor on an event loop in another thread, and wait for it.
 
-    What a signal handler raises meanwhile, such as `KeyboardInterrupt`, is raised after the stop.
-    A second such exception ends the grace time.
+    If a signal handler raises an exception in the meantime, such as `KeyboardInterrupt`, the
+    processor is stopped first, and the exception is raised afterwards. A second such exception ends
+    the grace time.
     """
     thread, waiter = LoopThread("barnabas-process", survives_exit=True), Waiter()
     results: list[T] = []
@@ -241,7 +295,7 @@ def run_blocking(create: Callable[[], Stoppable[T]]) -> T:
     async def run() -> None:
         try:
             results.append(await processor.run())
-        except BaseException as error:  # a `SystemExit` would end the loop
+        except BaseException as error:  # a `SystemExit` would end the event loop
             errors.append(error)
         waiter.release()
 

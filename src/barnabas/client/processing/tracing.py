@@ -1,4 +1,4 @@
-"""Spans of handlers at work."""
+"""Creates an OpenTelemetry span for each call of a `process` handler."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ if TYPE_CHECKING:
 
 
 def traced(handler: Handler, group_id: str | None) -> Handler:
-    """Wrap the handler in a span per call, linked to the producer's span. Unchanged if tracing is
-    off."""
+    """Wrap the handler in a span per call, linked to the producer's span.
+
+    If tracing is off, the handler is returned unchanged.
+    """
     if (active := tracer()) is None:
         return handler
     if runs_on_loop(handler):

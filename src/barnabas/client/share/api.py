@@ -72,11 +72,13 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         return self
 
     async def stop(self) -> None:
-        """Send the acknowledgements, release all other events, and leave the group. A second call
-        does nothing.
+        """Send the acknowledgements, release all other events, and leave the group.
+
+        A second call does nothing.
 
         Raises:
-            AcknowledgementFailed: Some were not confirmed. The consumer is closed all the same.
+            AcknowledgementFailed: Some acknowledgements were not confirmed. The consumer is closed
+                all the same.
         """
         await self._stop(failing=False)
 
@@ -109,7 +111,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         await self._stop(failing=kind is not None)
 
     async def __aiter__(self) -> AsyncIterator[ShareEvent[K, V]]:
-        """All events, until the consumer is closed. Errors are those of `get_many`."""
+        """Iterate over events until the consumer is closed. Errors are those of `get_many`."""
         running = self._reading()
         portions = Portions(running)
         while self._running is running:
@@ -127,7 +129,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         Args:
             max_records: The most events to return. The default is `max.poll.records`.
             timeout_ms: How long to wait for the first event before returning an empty list. The
-                default is 1 s, from when the consumer has joined its group or has tried for 10 s.
+                default is 1 s, counted from when the consumer has joined its group or has tried to
+                for 10 s.
 
         Raises:
             AcknowledgementFailed: Earlier acknowledgements were not confirmed.
@@ -166,7 +169,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         loop, changed = asyncio.get_running_loop(), asyncio.Event()
 
         def wake() -> None:
-            with suppress(RuntimeError):  # the loop is closed
+            with suppress(RuntimeError):  # the caller's event loop is closed
                 loop.call_soon_threadsafe(changed.set)
 
         running.engine.want(changed, Demand(records, wake))
@@ -180,7 +183,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         """Wait until the broker has stored all acknowledgements made so far.
 
         Raises:
-            AcknowledgementFailed: Some were not confirmed, so their records may come again.
+            AcknowledgementFailed: Some were not confirmed, so their records may be delivered again.
         """
         running = self._core()
         await running.call(running.engine.flush())
@@ -200,9 +203,9 @@ class ShareConsumer(ShareConsumerBase[K, V]):
     ) -> Processed:
         """Call a handler for each record, and renew the record's lock while it runs.
 
-        Returning accepts the record. `Reject` rejects it. `RetryAfter` postpones it without using
-        up an attempt. Anything else that is raised is a failed attempt, and the next one follows
-        after a growing delay.
+        If the handler returns, the record is accepted. Raising `Reject` rejects it, and raising
+        `RetryAfter` postpones it without using up an attempt. Any other exception is a failed
+        attempt, and the next one follows after a growing delay.
 
         The call runs until `stop_processing`, Ctrl-C, SIGTERM, cancellation, closing or an error.
         Running handlers then get up to `revoke.timeout.ms`. After that, SIGTERM ends the program,
@@ -214,14 +217,15 @@ class ShareConsumer(ShareConsumerBase[K, V]):
             concurrency: The most handlers that run at once.
             processes: Run the handler in this many processes. It must be picklable. They log
                 through this process.
-            on_error: Called with the event, not deserialized, and the error: the handler's, a
-                `DeserializationError` or an `AcknowledgementFailed`. With asyncio, or with a
-                coroutine handler, it runs on the event loop. Otherwise it runs in a thread, one
-                call at a time, and may block. If it raises `Reject` or `RetryAfter`, that applies
-                to a record that is still held; another exception ends this call. Without it, a
-                record that cannot be deserialized ends this call, and the other errors are logged.
-            timeout_ms: How long one call may run before it fails with `TimeoutError`. A coroutine is
-                then cancelled and a process is killed. A thread cannot be stopped, and runs on.
+            on_error: Called with the event (not deserialized) and an error, which is the handler's
+                exception, a `DeserializationError` or an `AcknowledgementFailed`. With asyncio, or
+                with a coroutine handler, it runs on the event loop. Otherwise it runs in a thread,
+                one call at a time, and may block. It may raise `Reject` or `RetryAfter` to decide
+                about a record that is still held. Any other exception ends `process`. Without
+                `on_error`, a record that cannot be deserialized ends `process`, and the other
+                errors are logged.
+            timeout_ms: How long one call may run before it fails with `TimeoutError`. A coroutine
+                is then cancelled and a process is killed. A thread cannot be stopped, and runs on.
             initializer: Called without arguments in each new process, before the handler's module
                 is imported. It needs `processes`, and must be picklable.
             max_jobs_per_process: Replace a process after this many calls. It needs `processes`.

@@ -1,4 +1,8 @@
-"""`barnabas.sync.ShareConsumer`: the blocking API, over the same engine."""
+"""`barnabas.sync.ShareConsumer`: the blocking API, on the same engine as the asyncio API.
+
+`docs_from` expands each docstring of the form "As `barnabas.ShareConsumer.method`." to the full
+text.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +80,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         self._close(failing=kind is not None)
 
     def __iter__(self) -> Iterator[ShareEvent[K, V]]:
-        """All events, until the consumer is closed. Errors are those of `get_many`."""
+        """Iterate over events until the consumer is closed. Errors are those of `get_many`."""
         running = self._reading()
         portions = Portions(running)
         while self._running is running:
@@ -95,7 +99,9 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         deadline_ms, asked = monotonic_ms() + timeout_ms, False
         while not (events := self._take(running, limit)):
             left_ms = deadline_ms - monotonic_ms()
-            if left_ms > 0 or not asked:  # a new demand would acquire records for nobody
+            # Request records at least once, but not again after the timeout. That would acquire
+            # records for which no caller waits.
+            if left_ms > 0 or not asked:
                 self._wait(running, limit, left_ms / 1000)
             asked = True
             if left_ms <= 0 or self._running is not running:
@@ -112,7 +118,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         latch = Latch()
         try:
             running.engine.want(latch, Demand(records, latch.set))
-            # If it is still open here, the program's end has closed it under a daemon thread.
+            # A closing engine may never set the latch, so wait only briefly. This happens when the
+            # program's exit closes the consumer while a daemon thread is still reading.
             latch.wait(min(timeout_s or 0.1, 0.1) if running.engine.closing else timeout_s)
         finally:
             running.engine.waiting.pop(latch, None)
@@ -135,7 +142,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         max_jobs_per_process: int | None = None,
         until_empty: bool = False,
     ) -> Processed:
-        """As `barnabas.ShareConsumer.process`. A second Ctrl-C ends the grace time."""
+        """As `barnabas.ShareConsumer.process`. A second Ctrl-C ends the wait for handlers."""
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         running, setup = self._reading(), ProcessSetup(initializer, max_jobs_per_process)

@@ -1,7 +1,35 @@
-"""Acquires records when the application asks for some, and sends its acknowledgements.
+"""Acquires records when the application requests some, and sends its acknowledgements.
 
-Nothing is prefetched, and records that the application does not take soon are handed back, because
-they are kept from idle workers. Every acknowledgement ends confirmed by the broker or in `failures`.
+The broker locks each acquired record for this consumer. A verdict is the acknowledgement that the
+application chooses: accept, release or reject. A record goes through these states:
+
+| state    | kept in                       | next                                                |
+|----------|-------------------------------|-----------------------------------------------------|
+| ready    | a `Lease`, and `ready`        | taken by the application, or handed back            |
+| taken    | a `Lease`                     | decided, when the application gives its verdict     |
+| decided  | a `Lease`, and `decided`      | queued, by `_route`                                 |
+| queued   | its session's `outbox`        | sent, with a ShareAcknowledge or the next fetch     |
+| sent     | its session's `in_flight`     | counted in `confirmed`, or added to `failures`      |
+
+A lease is a set of records whose locks expire together (see `holdings`). Its records are dropped
+when the locks expire, when the leader moves, or when the session ends (see `session`). A later
+verdict on such a record fails.
+
+The rules, and their reasons:
+
+- Nothing is prefetched, because a locked record is unavailable to idle workers. Fetches are sent
+  only while a caller wants records and `ready` is empty.
+- For the same reason, records that the application does not take soon are handed back. Apache Kafka
+  counts that as an attempt, so there it happens only after `max.poll.interval.ms`.
+- Every acknowledgement ends either confirmed by the broker or in `failures`. None is retried,
+  because a failed request ends the session and its locks.
+- Locks are renewed for ready records, for records passed to `renew`, and for all records while
+  `process` runs. Other locks expire, so that a forgotten record is delivered again.
+- A suspect is a record that may have crashed earlier workers. While one waits or runs, no other
+  record is fetched or offered (see `suspects`).
+
+Most decisions are made in `_turn`, which runs on the engine's event loop after every change.
+Application threads only change the queues and `waiting`, and then schedule a turn.
 """
 
 from __future__ import annotations
@@ -46,34 +74,43 @@ from barnabas.wire.share_tags import HELD_BACK, QUEUE_FACTS, SUSPECT, WORKER, fi
 
 _log = logging.getLogger("barnabas.client")
 HOLDING_WAIT_MS: Final = 100
-"""The longest fetch while records are held, since their acknowledgements queue behind it."""
+"""The longest that a fetch may wait while records are held.
+
+Their acknowledgements use the same connection, and would queue behind the fetch.
+"""
 LINGER_MS: Final = 5
-"""How long an acknowledgement waits for others, unless a fetch or a commit sends it sooner."""
+"""How long an acknowledgement waits to be batched, unless a fetch or a commit sends it sooner."""
 HAND_BACK_MS: Final = 250
-"""How long a record waits for a busy application."""
+"""How long ready records wait for a busy application before they are handed back."""
 BULK_RECORDS: Final = 32
-"""This many acknowledgements show a backlog, and travel with a fetch that does not wait."""
+"""With this many acknowledgements queued, they are sent with a fetch that does not wait.
+
+So many of them suggest that the queue has a backlog.
+"""
 CHECKS_PER_LOCK: Final = 6
 PLAIN_EMPTY_MS: Final = 3_000
-"""Apache Kafka answers for a partition that is not loaded yet as for an empty one, so it gets this long."""
+"""How long a broker such as Apache Kafka must return nothing before its queue counts as empty.
+
+It responds for a partition that is still loading exactly as for an empty one.
+"""
 NOT_HELD: Final = (
     "this consumer does not hold the record: its lock expired, its leader or connection was lost, "
     "or it was acknowledged before"
 )
 _MOVED: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 _REPORTED_AFTER: Final = 8
-"""Fetches that fail in a row before the application hears of an error that should pass."""
+"""A fetch error that may be temporary is reported after this many failed fetches in a row."""
 
 
 class Demand(NamedTuple):
-    """A caller that waits for `records`. `wake` is called in the engine's thread."""
+    """A waiting caller's request for `records` records. `wake` is called in the engine's thread."""
 
     records: int
     wake: Callable[[], object]
     busy: bool = False
-    """Whether it is running handlers, whose locks may be lost."""
+    """Whether the caller has handlers running, even ones whose records' locks were lost."""
     until_empty: bool = False
-    """Whether it is woken by fetches that find nothing, too."""
+    """Whether to wake the caller after a fetch that finds nothing, too."""
 
 
 class FailedAcknowledgement(NamedTuple):
@@ -89,7 +126,10 @@ class _Decision(NamedTuple):
 
 
 class ShareEngine:
-    """Runs on its own loop. Other threads use only the deques, and the methods marked for them."""
+    """The state and the background work of one share consumer, on its own event loop.
+
+    Other threads use only the deques, and the methods in the section "from any thread".
+    """
 
     def __init__(self, ports: Ports, setup: ShareSettings, counters: ShareCounters) -> None:
         self._counters = counters
@@ -105,7 +145,10 @@ class ShareEngine:
         self._held_back = HeldBackLog(self.clock, setup.config.group_id)
         self._delays = LocalDelays(ports, self._holdings, self._run_again)
         self._deferred: list[ShareEvent] = []
-        """Records that wait for a suspect to end, because handing them back would count."""
+        """Records that wait until a suspect has ended.
+
+        They are kept because on this broker, handing them back would count as an attempt.
+        """
         self._facts: GroupFacts | None = None
         self._unpacker = Unpacker(setup.config.max_inflated_batch_bytes)
         self._sessions: dict[int, Session] = {}
@@ -114,37 +157,40 @@ class ShareEngine:
         self._progress = asyncio.Event()
         self._woken = self._watching_ready = False
         self._starved = False
-        """Whether the application asked and has got nothing, without waiting for a whole fetch.
-        Records are then kept for its next call, or it would never get any."""
+        """Whether the application has requested records, and got none, without waiting for a fetch.
+
+        Records that arrive are then kept for its next call, not handed back. Otherwise an
+        application that polls with a short timeout would never get any.
+        """
         self._failed_fetches: Counter[int] = Counter()
         self._asked = 0
-        """What a caller wanted that may have stopped waiting. It is fetched once."""
+        """How many records the last caller wanted. They are fetched even if it stops waiting."""
         self._taken_ms = self._offered_ms = self.clock.monotonic_ms()
         self.decided: deque[ShareEvent[Any, Any] | _Decision] = deque()
-        """Queued verdicts. A bare event is accepted. After adding one, call `linger`."""
+        """The application's new verdicts. A bare event means accept. Call `linger` after adding."""
         self._kept: deque[ShareEvent[Any, Any]] = deque()
         self.closing = False
         self.processing = False
-        """Whether `process` runs. All locks are then renewed."""
+        """Whether `process` is running. All locks are renewed while it is."""
         self.lingering = False
-        """Whether a turn is scheduled for queued acknowledgements."""
+        """Whether a timer is set to send the queued acknowledgements."""
         self.ready = self._holdings.ready
         self.waiting: dict[object, Demand] = {}
         self.failures: deque[FailedAcknowledgement] = deque()
         self.errors: deque[BaseException] = deque(maxlen=16)
         self.fatal: BaseException | None = None
         self.confirmed: Counter[int] = Counter()
-        """Acknowledgements by type."""
+        """The number of confirmed acknowledgements, by type."""
 
     # -- from any thread --
 
     @property
     def hands_back_for_free(self) -> bool:
-        """Whether an unseen record keeps its attempt."""
+        """Whether the leaders can take back an unprocessed record without counting an attempt."""
         return all(each.extended for each in list(self._sessions.values()) if each.held)
 
     def was_empty_after(self, since_ms: int) -> bool:
-        """Whether every leader has had no job due, in fetches that began after `since_ms`."""
+        """Whether every leader has reported no job due, to a fetch that began after `since_ms`."""
         for session in map(self._sessions.get, list(self.sources.leaders)):
             if session is None or (times := session.empty_ms) is None:
                 return False
@@ -156,14 +202,14 @@ class ShareEngine:
         return self.sources.is_complete and not self.ready and not self._suspects.is_active
 
     def wake(self) -> None:
-        """Schedule a turn."""
+        """Schedule a call of `_turn`."""
         if not self._woken:
             self._woken = True
-            with suppress(RuntimeError):  # the loop is closed
+            with suppress(RuntimeError):  # the engine's event loop is closed
                 self._loop.call_soon_threadsafe(self._turn)
 
     def want(self, caller: object, demand: Demand) -> None:
-        """Fetch for `caller` until it is removed from `waiting`, and at least once."""
+        """Fetch records for `caller` until it is removed from `waiting`, and at least once."""
         self.waiting[caller] = demand
         self._asked, self._starved = demand.records, True
         self.wake()
@@ -174,11 +220,12 @@ class ShareEngine:
         self._asked, self._starved = 0, False
 
     def take(self, limit: int) -> list[ShareEvent]:
-        """Up to `limit` records whose locks are still held."""
+        """Take up to `limit` ready records whose locks are still held."""
         now = self._taken_ms = self.clock.monotonic_ms()
         if not self.ready or any(lease.is_lost(now) for lease in self._holdings.offered):
             return []
-        # First, or the engine would see the old demand and nothing ready.
+        # Clear the demand before taking the records. Otherwise the engine could see the old demand
+        # with nothing ready, and fetch again.
         self._asked, self._starved = 0, False
         return pop_many(self.ready, limit)
 
@@ -192,10 +239,10 @@ class ShareEngine:
         self.linger()
 
     def linger(self) -> None:
-        """Have the queued acknowledgements sent soon."""
+        """Send the queued acknowledgements after `LINGER_MS`, so that more can join them."""
         if not self.lingering:
             self.lingering = True
-            with suppress(RuntimeError):  # the loop is closed
+            with suppress(RuntimeError):  # the engine's event loop is closed
                 self._loop.call_soon_threadsafe(self.clock.call_later, LINGER_MS, self._lingered)
 
     def _lingered(self) -> None:
@@ -210,7 +257,7 @@ class ShareEngine:
     # -- lifecycle --
 
     async def open(self) -> None:
-        """Connect and join. Raises `ClientError`, `KafkaError`."""
+        """Connect and join the group. Raises `ClientError` or `KafkaError`."""
         try:
             await self._cluster.any_connection()
             await self._cluster.retrying(lambda: self._cluster.refresh(self._setup.topics))
@@ -228,14 +275,15 @@ class ShareEngine:
     async def flush(self) -> None:
         """Wait until all acknowledgements so far are confirmed or have failed."""
         self._turn()
-        # A request takes a session's list, and empties it when it is done.
+        # Wait for the present lists only. A session's `outbox` becomes its `in_flight` when it is
+        # sent, and that same list is emptied when the request has ended.
         lists = [each for s in self._sessions.values() for each in (s.outbox, s.in_flight) if each]
         while any(lists):
             self._progress.clear()
             await self._progress.wait()
 
     async def end_processing(self) -> None:
-        """Release the records that `process` has delayed here, and `flush`."""
+        """Release the records that wait for a delay in this consumer, then `flush`."""
         self._route()
         self.processing = False
         self._delays.release_all()
@@ -244,7 +292,7 @@ class ShareEngine:
     async def close(self, error: BaseException | None = None) -> None:
         """Send the queued acknowledgements, release all other records, and leave the group.
 
-        `error` is what ends the application's work, if anything.
+        `error` is the exception that is ending the application's work, if there is one.
         """
         self.closing = True
         try:
@@ -257,15 +305,21 @@ class ShareEngine:
                     self._release_rest(error)
                     sessions = list(self._sessions.values())
                     for session in sessions:
-                        session.acknowledging = True  # its last request takes what is left
+                        # `Session.close` sends the remaining releases.
+                        session.acknowledging = True
                     await asyncio.gather(*(each.close() for each in sessions))
         finally:
             await self._disconnect()
-            self._turn()  # fails what other threads have acknowledged meanwhile
+            # Fail any acknowledgements that other threads have queued in the meantime.
+            self._turn()
 
     def _release_rest(self, error: BaseException | None) -> None:
-        """A stop uses up no attempt. An error counts against the application's only record. If it
-        has several, they are left to the broker, which treats them as after a crash."""
+        """Release the records that have no verdict, when the consumer closes.
+
+        A normal stop uses up no attempt. If an error ends the application while it has exactly one
+        record, the error counts against that record. If it has several, they are left to the
+        broker, which treats them as after a crash.
+        """
         now, holdings = self.clock.monotonic_ms(), self._holdings
         unseen = [*pop_many(self.ready, len(self.ready)), *self._deferred, *self._suspects.waiting]
         holdings.hand_back(unseen, now)
@@ -335,16 +389,16 @@ class ShareEngine:
                 demand.wake()
 
     def _clear(self, session: Session) -> None:
-        """Forget a session that has ended, with its records."""
+        """Drop the records of a session that has ended, and fail its unsent acknowledgements."""
         self._fail([e for each in session.outbox for e in each.events], ClientError(NOT_HELD))
         session.outbox.clear()
         session.unused.clear()
         self._holdings.drop(lambda lease: lease.session is session)
-        if not session.busy:  # a failed fetch pauses first
+        if not session.busy:  # keep it until a failed fetch has finished its backoff
             del self._sessions[session.node]
 
     def _route(self) -> None:
-        """Give the application's acknowledgements to the sessions that hold the records."""
+        """Move the application's verdicts to the sessions that hold the records."""
         holdings, now = self._holdings, self.clock.monotonic_ms()
         while self._kept:
             event = self._kept.popleft()
@@ -379,8 +433,11 @@ class ShareEngine:
         return min(max(waiting, self._asked), self._setup.max_portion)
 
     def _start_fetches(self) -> None:
-        """Divide the demand among the leaders. One that had nothing is asked for a single record
-        and may wait for it, so the consumer holds at most one surplus record for each leader."""
+        """Start fetches, dividing the wanted number of records among the leaders.
+
+        With several leaders, one whose last fetch was empty is asked for a single record, and may
+        wait for it. The consumer therefore holds at most one surplus record per leader.
+        """
         leaders = self.sources.leaders
         for node, session in list(self._sessions.items()):
             if node not in leaders and not session.held and not session.busy:
@@ -410,7 +467,10 @@ class ShareEngine:
             self._spawn(self._fetch(session, leaders[session.node], wait_ms, ranges))
 
     def _verdicts_for_fetch(self, session: Session) -> Ranges:
-        """Many verdicts go with the fetch. A few are sent ahead of it, since it may wait."""
+        """Return the acknowledgements to send with the next fetch, if there are many.
+
+        If there are few, they are sent first in a request of their own, because the fetch may wait.
+        """
         if session.acknowledging or not (session.outbox or session.unused):
             return {}
         count = sum(len(each.events) for each in session.outbox)
@@ -449,7 +509,11 @@ class ShareEngine:
             self.clock.call_later(HAND_BACK_MS // 2, self._check_ready)
 
     def _check_ready(self) -> None:
-        """Hand back what the application is too busy for, where that uses up no attempt."""
+        """Hand back the ready records if the application is too busy to take them.
+
+        If that would use up an attempt, it is done only when the application has taken no record
+        for `max.poll.interval.ms`.
+        """
         self._watching_ready = False
         if not self.ready and not self._suspects.waiting:
             return
@@ -462,7 +526,7 @@ class ShareEngine:
         self._turn()
 
     def _isolate(self, now: int) -> None:
-        """Start a suspect once nothing else runs, and go on when it has ended."""
+        """Start a suspect once no other job runs, and resume normal work when it has ended."""
         idle = len(self._suspects.waiting) + len(self._deferred) + len(self._delays)
         busy = len(self._holdings) > idle or any(d.busy for d in list(self.waiting.values()))
         stored = not any(each.outbox or each.in_flight for each in self._sessions.values())
@@ -492,7 +556,7 @@ class ShareEngine:
             )
 
     def _check_locks(self) -> None:
-        """Forget the locks that have expired, and renew those that are a third gone."""
+        """Drop the records whose locks have expired, and renew locks that are a third used up."""
         self._timer = None
         self._turn()
         now = self.clock.monotonic_ms()
@@ -505,7 +569,8 @@ class ShareEngine:
         for session, leases in due.items():
             self._spawn(self._renew(session, leases, RENEWED))
         self._watch_locks()
-        self._watch_ready()  # records may have been put back
+        # `put_back` may have refilled `ready`.
+        self._watch_ready()
         self.wake()
 
     def _watch_locks(self) -> None:
@@ -516,8 +581,11 @@ class ShareEngine:
     # -- requests --
 
     async def _renew(self, session: Session, leases: list[Lease], verdict: Verdict) -> bool:
-        """Returns whether all were renewed. It is a request of its own, because a group may forbid
-        renewal, which would fail the partition's other acknowledgements too."""
+        """Renew the locks of these leases, and return whether all were renewed.
+
+        Renewals get a request of their own. A group may forbid renewal, and that error would fail
+        the partition's other acknowledgements too.
+        """
         ranges: Ranges = defaultdict(list)
         for lease in leases:
             for offset in lease.events:
@@ -540,7 +608,8 @@ class ShareEngine:
     ) -> None:
         problems: list[Exception] = []
         began_ms = self.clock.monotonic_ms()
-        # A verdict that is not stored yet may make a job due.
+        # An empty response proves that no job is due only if the fetch waited and no
+        # acknowledgement is pending. A pending release could make a job due.
         is_empty = wait_ms > 0 and not (session.outbox or session.acknowledging or session.unused)
         try:
             response = await session.fetch(partitions, wait_ms, ranges)
@@ -584,7 +653,10 @@ class ShareEngine:
         session.asked = 0
 
     def _note_emptiness(self, session: Session, began_ms: int | None) -> None:
-        """A fetch that began at this time has found no job due. None after any other fetch."""
+        """Record whether a fetch found no job due.
+
+        `began_ms` is the start time of a fetch that did find none, and None for any other fetch.
+        """
         if began_ms is None:
             session.empty_ms = None
             return
@@ -612,8 +684,12 @@ class ShareEngine:
         self._facts = facts
 
     def _report(self, node: int, problems: list[Exception]) -> None:
-        """Errors that need the user are raised at once. Others are retried, and if they persist,
-        logged, or raised unless they are retriable."""
+        """Report the errors of a failed fetch.
+
+        Errors that only the user can fix, such as a missing ACL, are raised to the application
+        immediately. Others are reported after every `_REPORTED_AFTER` failures in a row. They are
+        then logged if they are retriable, and raised if not.
+        """
         self.sources.stale = True
         self._failed_fetches[node] += 1
         persists = self._failed_fetches[node] % _REPORTED_AFTER == 0
@@ -642,7 +718,7 @@ class ShareEngine:
     ) -> None:
         partition = topic_id, part.partition_index
         topic = self._cluster.metadata.names.get(topic_id)
-        if topic is None:  # a deleted topic's records are gone
+        if topic is None:  # the topic was deleted
             return
         events, unused, damage = self._unpacker.unpack(
             (topic, part.partition_index), part.records or b"", part.acquired_records
@@ -660,7 +736,9 @@ class ShareEngine:
         if session.extended:
             tag = find_tag(part.acquired_records[0].unknown_tags, SUSPECT)
             is_suspect = tag is not None and not self._suspects.is_active
-        else:  # Apache Kafka does not say why deliveries failed, but makes the last one singly
+        else:
+            # Apache Kafka does not say why earlier deliveries failed. It does deliver a record
+            # singly at its last attempt, so treat that delivery as a suspect.
             is_last = events[0].delivery_count >= (self._facts or GroupFacts()).delivery_limit
             is_suspect = self.processing and is_last
         if is_suspect:
@@ -679,7 +757,7 @@ class ShareEngine:
         self._conclude(session, failed)
 
     def _conclude(self, session: Session, failed: dict[TopicIdPartition, Exception]) -> None:
-        """The request with the session's verdicts is over."""
+        """Count each acknowledgement in flight as confirmed or failed, once its request ends."""
         for partition, verdict, events in session.in_flight:
             if partition in failed:
                 self._fail(events, failed[partition])

@@ -1,4 +1,4 @@
-"""Logs why a worker gets no jobs although some are due: at once, and then once a minute."""
+"""Logs why a worker gets no jobs although some are due: immediately, then once a minute."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ALONE: Final = (
 
 
 class HeldBackLog:
-    """Each reason has its own minute, whichever partition it is about."""
+    """Logs each reason at most once a minute, whichever partition it concerns."""
 
     def __init__(self, clock: Clock, group_id: str) -> None:
         self._clock = clock
@@ -38,7 +38,7 @@ class HeldBackLog:
         self._quiet_until_ms: dict[str, int] = {}
 
     def by_broker(self, reason: int, partition: str) -> None:
-        """A leader has given this `HeldBack`. Those that pass in a moment are not logged."""
+        """Log the `HeldBack` reason that a leader has sent. Short-lived reasons are not logged."""
         if text := _REASONS.get(reason):
             self.warn(text, partition)
 

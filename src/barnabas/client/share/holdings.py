@@ -1,6 +1,8 @@
-"""The records that a share consumer holds, from their acquisition to their verdict.
+"""Tracks the records that a share consumer has locked, until they are acknowledged.
 
-Records that were acquired together share one `Lease`, so a record costs little more than its event.
+Records that were acquired together share one `Lease`, which stores their session and the expiry of
+their locks. A record therefore costs little more memory and time than its event. A verdict is the
+acknowledgement chosen for a record (see `verdicts`).
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _OFFSET: Final = itemgetter(2)
 
 
 def pop_many(items: deque[T], limit: int) -> list[T]:
-    """Up to `limit` items from the left of a deque that other threads may pop too."""
+    """Pop up to `limit` items from the left of a deque. Other threads may pop concurrently."""
     taken: list[T] = []
     with suppress(IndexError):
         taken.extend(starmap(items.popleft, repeat((), min(limit, len(items)))))
@@ -45,21 +47,22 @@ class Lease:
         self.partition = partition
         self.expires_ms = expires_ms
         self.events: dict[int, ShareEvent] = dict(zip(map(_OFFSET, events), events, strict=True))
-        """Those without a verdict, by offset."""
+        """The records that have no verdict yet, by offset."""
         self.kept: set[int] = set()
         """The offsets whose locks are renewed until they have a verdict."""
         self.reruns: dict[int, int] = {}
-        """By offset: how often a record has run again without a new delivery."""
+        """By offset, how often a postponed record has run again here without a new delivery."""
 
     def is_lost(self, now_ms: int) -> bool:
-        """Whether its locks are gone."""
+        """Whether the locks have expired, or have ended with their session."""
         return self.expires_ms <= now_ms or self.session.ended
 
 
 class Holdings:
-    """Invariant: each held record is in one lease, and no lease is empty.
+    """All locked records that have no verdict yet.
 
-    Other threads use only `ready` and `offered`.
+    Invariant: each held record is in exactly one lease, and no lease is empty. Other threads use
+    only `ready` and `offered`.
     """
 
     def __init__(self) -> None:
@@ -68,13 +71,14 @@ class Holdings:
         self.ready: deque[ShareEvent] = deque()
         """The records that the application may take next."""
         self.offered: tuple[Lease, ...] = ()
-        """The leases of `ready`, and perhaps some earlier ones."""
+        """The leases of the records in `ready`. It may also have leases that are no longer there.
+        """
 
     def __len__(self) -> int:
         return sum(map(len, self._index.values()))
 
     def add(self, lease: Lease) -> None:
-        """Hold the records of a lease. Earlier deliveries of them are over."""
+        """Hold the records of a lease. They replace any earlier deliveries of the same offsets."""
         index = self._index.setdefault(next(iter(lease.events.values()))[:2], {})
         repeated = [index[offset].events[offset] for offset in index.keys() & lease.events.keys()]
         for event in repeated:
@@ -91,7 +95,11 @@ class Holdings:
         self.ready.extend(events)
 
     def lease_of(self, event: ShareEvent[Any, Any]) -> Lease | None:
-        """The lease of this very delivery. A topic that was created again has other timestamps."""
+        """Return the lease that holds this delivery of the record, or None.
+
+        The delivery count must match. So must the timestamp, which tells the record from one at the
+        same offset of a recreated topic.
+        """
         lease = self._index.get(event[:2], {}).get(event.offset)
         if lease is None:
             return None
@@ -100,12 +108,12 @@ class Holdings:
         return lease if same else None
 
     def holds(self, event: ShareEvent) -> Lease | None:
-        """The lease of this event object."""
+        """Return the lease that holds this exact event object, or None."""
         lease = self.lease_of(event)
         return lease if lease is not None and lease.events[event.offset] is event else None
 
     def remove(self, event: ShareEvent) -> None:
-        """Stop holding a record that is held."""
+        """Stop holding a record. It must be held."""
         lease = self._index[event[:2]].pop(event.offset)
         del lease.events[event.offset]
         lease.session.held -= 1
@@ -115,9 +123,10 @@ class Holdings:
     def settle(
         self, events: Iterable[ShareEvent[Any, Any]], verdict: Verdict, now_ms: int
     ) -> list[ShareEvent[Any, Any]]:
-        """Queue a verdict in the sessions. Returns the events that are not held.
+        """Queue a verdict for these events in their sessions, and return those that are not held.
 
-        One expired offset would make the broker refuse all acknowledgements of its partition.
+        Nothing is sent for an event whose lock is lost. One expired offset would make the broker
+        refuse all acknowledgements of its partition.
         """
         events = list(events)
         lease = self.lease_of(events[0]) if events else None
@@ -126,7 +135,8 @@ class Holdings:
             and len(events) == len(lease.events) == len(self._index[events[0][:2]])
             and all(map(is_, events, lease.events.values()))
             and not lease.is_lost(now_ms)
-        ):  # the usual case: all that is held of a partition, in order
+        ):
+            # Fast path: the events are all the held records of one partition, in order.
             self._index[events[0][:2]], lease.events = {}, {}
             self._queue(lease, verdict, events)
             return []
@@ -160,7 +170,7 @@ class Holdings:
     def hand_back(
         self, events: Iterable[ShareEvent], now_ms: int, verdict: Verdict = UNSEEN
     ) -> None:
-        """Release records for which the application awaits no confirmation."""
+        """Release records without reporting the outcome to the application."""
         for event in events:
             if lease := self.holds(event):
                 self.remove(event)
@@ -169,7 +179,7 @@ class Holdings:
                     ranges.append((event.offset, event.offset))
 
     def drop(self, is_lost: Callable[[Lease], bool]) -> list[ShareEvent]:
-        """Forget leases, and return their records."""
+        """Drop the leases for which `is_lost` is true, and return their records."""
         lost = [event for lease in filter(is_lost, self.leases) for event in lease.events.values()]
         for event in lost:
             self.remove(event)
@@ -182,7 +192,10 @@ class Holdings:
         self.ready.extend(list(filter(self.holds, pop_many(self.ready, len(self.ready)))))
 
     def to_renew(self, lease: Lease) -> bool:
-        """Whether a lease has kept or ready records. If so, its others move to a lease that expires."""
+        """Whether a lease should be renewed, because it has records that are ready or in `kept`.
+
+        If so, its other records are moved to a new lease, which is left to expire.
+        """
         untaken = set(map(id, tuple(self.ready)))
         others = [
             e for at, e in lease.events.items() if at not in lease.kept and id(e) not in untaken

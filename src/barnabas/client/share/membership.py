@@ -1,7 +1,7 @@
-"""Keeps a member in its share group, and knows its assignment.
+"""Keeps a member in its share group with heartbeats, and tracks its assignment.
 
-Several members may have the same partition, so an assignment takes effect at once, without a
-revocation.
+Several members may have the same partition, so an assignment takes effect immediately, without a
+revocation. A member that is fenced simply joins again.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ JOIN: Final = 0
 LEAVE: Final = -1
 LEAVE_TIMEOUT_MS: Final = 5_000
 FIRST_PAUSE_MS: Final = 20
-"""A new group gets its partitions a moment after it has joined, so heartbeats start this often."""
+"""The first pause between heartbeats. It doubles up to the group's heartbeat interval.
+
+A new group gets its partitions shortly after the join, and the member should learn of them quickly.
+"""
 UNSUPPORTED: Final = (
     "share groups need Barnabas or Apache Kafka 4.2 or newer, with the feature share.version on"
 )
@@ -35,7 +38,7 @@ _REJOIN: Final = (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID)
 
 
 class Membership:
-    """One member. `changed` is called after its epoch or assignment has changed."""
+    """One member of a share group. `changed` is called when its epoch or assignment changes."""
 
     def __init__(self, cluster: Cluster, setup: ShareSettings, changed: Callable[[], None]) -> None:
         self._cluster = cluster
@@ -46,7 +49,7 @@ class Membership:
         self.epoch = JOIN
         self._interval_ms = self._pause_ms = FIRST_PAUSE_MS
         self.assignment: list[tuple[bytes, int]] = []
-        """Topic ids and partitions."""
+        """The assigned partitions, as (topic id, partition number)."""
 
     async def join(self) -> None:
         """Send the first heartbeat. Raises `KafkaError`, `ClientError`."""
@@ -55,7 +58,7 @@ class Membership:
         await self._cluster.retrying(self._heartbeat)
 
     async def run(self) -> None:
-        """Send heartbeats until cancelled. Raises what a retry cannot fix."""
+        """Send heartbeats until cancelled. Raises the first error that is not retriable."""
         failures = 0
         while True:
             pause = self._cluster.pause_ms(failures) if failures else self._pause_ms
@@ -74,7 +77,7 @@ class Membership:
                     _log.warning("group %r: heartbeats fail: %s", self._coordinator.group_id, error)
 
     async def leave(self) -> None:
-        """Leave if the coordinator can be reached; otherwise the member's session times out."""
+        """Leave the group. If the coordinator is unreachable, the member's session times out."""
         try:
             if self.epoch != JOIN and self._coordinator.connection is not None:
                 with suppress(ClientError, KafkaError, TimeoutError):
@@ -84,7 +87,11 @@ class Membership:
             self._coordinator.forget()
 
     async def _send(self, epoch: int) -> ShareGroupHeartbeatResponse:
-        """Each heartbeat names the topics, so each response has the assignment; one may be lost."""
+        """Send a heartbeat with this epoch, and return the response.
+
+        Every heartbeat names the topics, which makes every response include the assignment. A lost
+        response therefore does no harm.
+        """
         config = self._setup.config
         request = ShareGroupHeartbeatRequest(
             config.group_id, self.member_id, epoch, config.client_rack or None, self._setup.topics

@@ -1,7 +1,8 @@
-"""What a worker does itself on a broker that skips `wire/share_tags.py`, such as Apache Kafka.
+"""Emulates delayed jobs on a broker without Barnabas's extensions, such as Apache Kafka.
 
-Such a broker has no delays and counts every release. So a record that must wait stays locked here. A
-postponed one then runs here again, and a failed one is released.
+Such a broker ignores the tagged fields of `wire/share_tags.py`. It cannot delay a record, and it
+counts every release as an attempt. A record that must wait therefore stays locked in this consumer.
+After the wait, a postponed record runs here again, and a failed one is released.
 """
 
 from __future__ import annotations
@@ -37,14 +38,18 @@ _COPYING: Final = (
 
 
 class GroupFacts(NamedTuple):
-    """`keeps_jobs`: whether the group has dead letters with a copy of the record; None if unknown."""
+    """The settings of a share group that a worker needs to know.
+
+    `keeps_jobs` says whether the group writes dead letters that contain a copy of the record. It is
+    None if that is unknown.
+    """
 
     delivery_limit: int = 5
     keeps_jobs: bool | None = None
 
 
 async def describe_group(cluster: Cluster, group_id: str) -> GroupFacts:
-    """The facts from the group's configs, or the defaults if those cannot be read."""
+    """Read the facts from the group's configs. Returns the defaults if they cannot be read."""
     request = DescribeConfigsRequest([DescribeConfigsResource(_GROUP_RESOURCE, group_id, None)])
     with suppress(ClientError, KafkaError, ValueError):
         connection = await cluster.any_connection()
@@ -61,7 +66,11 @@ async def describe_group(cluster: Cluster, group_id: str) -> GroupFacts:
 
 
 class LocalDelays:
-    """Records that wait in this consumer. `on_due` gets those that are to run again, or nothing."""
+    """The records that wait for a delay in this consumer.
+
+    `on_due` is called when a wait ends. It gets the record if that is to run again here, and
+    otherwise an empty list.
+    """
 
     def __init__(
         self, ports: Ports, holdings: Holdings, on_due: Callable[[list[ShareEvent]], None]
@@ -75,7 +84,10 @@ class LocalDelays:
         return sum(self._holdings.holds(event) is not None for event, _ in self._waiting.values())
 
     def keep(self, lease: Lease, offset: int, verdict: Verdict, facts: GroupFacts) -> bool:
-        """Start the wait that a verdict calls for. False if it calls for none."""
+        """Start the delay that `verdict` requires, and return True.
+
+        Returns False if the verdict needs no delay, so that the caller should send it now.
+        """
         event, delay_ms = lease.events[offset], verdict.postponed_ms
         attempts = event.delivery_count - lease.reruns.get(offset, 0)
         if delay_ms is None:
@@ -102,7 +114,7 @@ class LocalDelays:
         self._on_due(again)
 
     def release_all(self) -> None:
-        """End all waits, because the worker stops."""
+        """Cancel all delays and release their records, because the worker is stopping."""
         waiting, self._waiting = self._waiting.values(), {}
         for _, timer in waiting:
             timer.cancel()

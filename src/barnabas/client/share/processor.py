@@ -1,4 +1,27 @@
-"""Runs a handler for the records of a share group. Only a handler that returns accepts its record."""
+"""Runs `ShareConsumer.process`: calls a handler for each record, and acknowledges the record.
+
+A record is accepted only if its handler returns. Each call gets one verdict (see `verdicts`):
+
+| the handler                               | verdict                          | uses an attempt |
+|-------------------------------------------|----------------------------------|-----------------|
+| returns                                   | accept                           |                 |
+| raises `Reject`                           | reject                           |                 |
+| raises `RetryAfter`                       | release, after the delay         | no              |
+| raises another error, or times out        | release, after a backoff         | yes             |
+| fails after a stop signal, or is still    | release                          | no              |
+| running at the end of the grace time      |                                  |                 |
+| cannot run, because of an outage          | release, after `OUTAGE_PAUSE_MS` | no              |
+
+An outage is a failure that is not the record's fault: no process could be started, or the schema
+registry is unavailable. `on_error` can override the verdict on a failure. On Apache Kafka every
+release counts as an attempt, except as described in `plain_brokers`.
+
+A record may be delivered again while its handler is still running, for example after its lock was
+lost. No second call is started then. The running call takes over the new delivery, so one worker
+never runs a record twice at the same time.
+
+`processing/stopping.py` describes how `process` stops, and the grace time.
+"""
 
 from __future__ import annotations
 
@@ -37,14 +60,14 @@ _log = logging.getLogger("barnabas.client")
 ShareHandler: TypeAlias = Callable[[ShareEvent[Any, Any]], Any]
 OnError: TypeAlias = Callable[[ShareEvent[Any, Any], Exception], object]
 OUTAGE_PAUSE_MS: Final = 1_000
-"""How long a record keeps its handler's place after a failure that is not its own."""
+"""How long a job keeps its concurrency slot after an outage, which slows down the retries."""
 SPARE_THREADS: Final = 64
-"""This many handlers may run on after their time limit before they count against `concurrency`."""
+"""How many timed-out handlers may keep running before they count against `concurrency`."""
 
 
 @dataclass(frozen=True, slots=True)
 class SharePlan:
-    """The arguments of `ShareConsumer.process`, checked. Raises `ValueError`, `TypeError`."""
+    """The validated arguments of `ShareConsumer.process`. Raises `ValueError` or `TypeError`."""
 
     handler: ShareHandler
     concurrency: int
@@ -54,7 +77,10 @@ class SharePlan:
     process_setup: ProcessSetup = field(default_factory=ProcessSetup)
     until_empty: bool = False
     is_asyncio: bool = False
-    """Whether the loop is the application's, whose `on_error` may use other things of that loop."""
+    """Whether `process` runs on the application's event loop.
+
+    `on_error` must then run there too, because it may use objects that belong to that loop.
+    """
 
     def __post_init__(self) -> None:
         ProcessingPlan(cast(Handler, self.handler), self.concurrency, processes=self.processes)
@@ -73,7 +99,8 @@ class SharePlan:
 class Processed(NamedTuple):
     """The result of `ShareConsumer.process`.
 
-    It counts the acknowledgements that the broker confirmed, by type, and the unconfirmed ones.
+    It counts the acknowledgements that the broker confirmed, by type, and those that it did not
+    confirm.
     """
 
     accepted: int
@@ -83,7 +110,7 @@ class Processed(NamedTuple):
 
 
 class _Undecodable(Exception):
-    """Its argument is the `DeserializationError` of the record itself, not one from the handler."""
+    """Wraps the `DeserializationError` of the record itself, to tell it from a handler's error."""
 
 
 class _Job:
@@ -109,7 +136,7 @@ def _decoded(decoder: Decoder, event: ShareEvent, *, may_block: bool) -> ShareEv
 
 
 class _Function:
-    """Deserializes, and calls the handler in a thread or a process. It can be pickled."""
+    """Deserializes an event, then calls the handler. It can be pickled, to run in a process."""
 
     def __init__(self, decoder: Decoder, handler: ShareHandler) -> None:
         self._decoder = decoder
@@ -129,7 +156,10 @@ class _Coroutine(_Function):
 
 
 def _unless_running(in_threads: set[object], handler: ShareHandler, event: ShareEvent) -> Any:
-    """A thread can outlive its call of `process`, and its record can come back in the next call."""
+    """Call the handler, or postpone the record if another thread is still handling it.
+
+    A thread can outlive its call of `process`, and the next call can receive the same record.
+    """
     if (key := event[:4]) in in_threads:
         raise RetryAfter(OUTAGE_PAUSE_MS)
     in_threads.add(key)
@@ -140,8 +170,11 @@ def _unless_running(in_threads: set[object], handler: ShareHandler, event: Share
 
 
 class ShareProcessor(Stoppable[Processed]):
-    """Invariant: a record has at most one call, in `_jobs` or in `_overdue`. Each of `_jobs` gets
-    exactly one verdict: as it leaves, or after a time in `_failed`."""
+    """One call of `ShareConsumer.process`.
+
+    Invariant: a record has at most one running call, which is in `_jobs` or in `_overdue`. Each job
+    in `_jobs` gets exactly one verdict, either when it is removed or after a wait in `_failed`.
+    """
 
     def __init__(self, running: ShareRuntime, plan: SharePlan) -> None:
         """Raises `ValueError`."""
@@ -175,13 +208,13 @@ class ShareProcessor(Stoppable[Processed]):
         self._failed: set[_Job] = set()
         """Jobs whose verdict waits for `on_error`, or for the pause after an outage."""
         self._busy_ms = self._clock.monotonic_ms()
-        """When a turn last saw a job."""
+        """The last time at which `_turn` found a job running."""
         self._was_busy = False
         self._jobs: dict[object, _Job] = {}
         self._overdue: dict[object, _Job] = {}
-        """Calls that run on although their attempt has failed at the time limit."""
+        """Calls that are still running, although their attempt has failed by timing out."""
         self._counted: set[_Job] = set()
-        """All running calls that have passed the limit. Their errors are no further failure."""
+        """All running calls that have timed out once. A later error of theirs uses no attempt."""
         self._timer: Timer | None = None
         self._before = self._engine.confirmed.copy()
         self._unconfirmed = 0
@@ -195,7 +228,7 @@ class ShareProcessor(Stoppable[Processed]):
         return Processed(done[ACCEPT], done[RELEASE], done[REJECT], self._unconfirmed)
 
     def _free(self) -> int:
-        """How many more jobs could start now. Negative if some wait for a process."""
+        """Return how many more jobs could start now. It is negative if jobs wait for a process."""
         places = min(self._plan.concurrency, self._runner.capacity)
         return (
             places
@@ -220,14 +253,21 @@ class ShareProcessor(Stoppable[Processed]):
             self._timer = self._clock.call_later(HAND_BACK_MS, self._hand_back_surplus)
 
     def _is_empty(self, is_busy: bool) -> bool:
-        """Only fetches that began after the last job count, because a job may add others."""
+        """Whether the queue is empty, for `until_empty`.
+
+        Only fetches that began after the last job ended count, because a job may enqueue others.
+        """
         if is_busy or self._was_busy:
             self._busy_ms = self._clock.monotonic_ms()
         self._was_busy = is_busy
         return not is_busy and self._engine.was_empty_after(self._busy_ms)
 
     def _start(self, events: list[ShareEvent]) -> None:
-        """A record comes again while it runs if its lock was lost. Its call then takes the new one."""
+        """Start a call for each event, unless its record already has a running call.
+
+        That happens if the record's lock was lost and it was delivered again. The running call then
+        takes over the new delivery.
+        """
         jobs, overdue, new = self._jobs, self._overdue, []
         timeout_ms = None if self._plan.processes else self._plan.timeout_ms
         for fresh in map(_Job, events):
@@ -241,7 +281,11 @@ class ShareProcessor(Stoppable[Processed]):
         self._runner.start(new)
 
     def _hand_back_surplus(self) -> None:
-        """Jobs have become slower, so those that wait for a process are better run elsewhere."""
+        """Hand back the jobs that exceed the process pool's capacity.
+
+        The capacity shrinks when jobs become slower. Other workers can then start the waiting jobs
+        sooner.
+        """
         self._timer = None
         if (free := self._free()) < 0 and self._engine.hands_back_for_free:
             self._recall(list(self._jobs.values())[free:])
@@ -294,7 +338,7 @@ class ShareProcessor(Stoppable[Processed]):
             self._engine.decided.append(job.event)
             if not self._engine.lingering:
                 self._engine.linger()
-        elif raised is None or job.key not in self._jobs:  # it has its verdict already
+        elif raised is None or job.key not in self._jobs:  # the job already has its verdict
             self._overdue.pop(job.key, None)
         elif self._is_cut_short(raised) or was_counted:
             self._conclude(job, uncounted())
@@ -302,7 +346,7 @@ class ShareProcessor(Stoppable[Processed]):
             self._judge(job, as_failure(raised))
 
     def _timed_out(self, job: _Job) -> None:
-        if self._runner.recall({job}):  # another handler has blocked the loop
+        if self._runner.recall({job}):  # never started: another handler blocked the loop
             self._conclude(job, UNSEEN)
             return
         self._overdue[job.key] = job
@@ -326,10 +370,13 @@ class ShareProcessor(Stoppable[Processed]):
         self._on_change.set()
 
     def _judge(self, call: _Job, error: Exception) -> None:
-        """Give a failed call its verdict. The call itself may run on, and take a later delivery.
+        """Choose the verdict for a failed call.
 
-        A wrong deserializer fails every record, so by default that stops the run before the
-        whole queue has used up its attempts.
+        A call that timed out may keep running and take over a later delivery, so the verdict is
+        tracked by a new `_Job`.
+
+        Without `on_error`, a record that cannot be deserialized ends `process`. A wrong
+        deserializer fails every record, and would otherwise use up the attempts of the whole queue.
         """
         del self._jobs[call.key]
         call.timer = None
@@ -357,8 +404,11 @@ class ShareProcessor(Stoppable[Processed]):
             self._count(job, error, is_outage, None)
 
     def _count(self, job: _Job, error: Exception, is_outage: bool, chosen: Verdict | None) -> None:
-        """The failure uses an attempt, unless `on_error` has `chosen`, or it is not the job's own."""
-        if job not in self._failed:  # `on_error` has outlasted the grace time
+        """Acknowledge a failed job, with the verdict that `on_error` has `chosen`, if any.
+
+        Otherwise the failure uses up an attempt, unless it was an outage or followed a stop signal.
+        """
+        if job not in self._failed:  # already released: `on_error` outlasted the grace time
             return
         if chosen is not None:
             self._conclude(job, chosen)
@@ -375,8 +425,11 @@ class ShareProcessor(Stoppable[Processed]):
     def _call_on_error(
         self, event: ShareEvent, error: Exception, then: Callable[[Verdict | None], None]
     ) -> None:
-        """Call `on_error` on the loop if the application runs there, and else in a thread, where it
-        may block. `then` gets the verdict that it has chosen."""
+        """Call `on_error`, and pass the verdict that it chooses, or None, to `then`.
+
+        It runs on the event loop if the application's code runs there. Otherwise it runs in a
+        thread, where it may block.
+        """
 
         def done(_result: object, raised: BaseException | None) -> None:
             self._on_change.set()

@@ -1,4 +1,4 @@
-"""What a share consumer receives, and how it acknowledges. Pure."""
+"""A share consumer's events and acknowledgement ranges, and the decoding of its fetches."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class AckRange(NamedTuple):
 
 
 def merged(ranges: Iterable[tuple[int, int, int]]) -> list[AckRange]:
-    """The ranges in ascending order, with neighbours of the same type joined."""
+    """Return the ranges in ascending order, with adjacent ranges of the same type joined."""
     result: list[AckRange] = []
     start, end, current = 0, -1, -1
     for first, last, kind in sorted(ranges):
@@ -85,7 +85,11 @@ def merged(ranges: Iterable[tuple[int, int, int]]) -> list[AckRange]:
 
 
 class Unpacked(NamedTuple):
-    """One partition's acquired offsets: each is in `events` or in `unused`."""
+    """The result of unpacking one partition's acquired offsets.
+
+    Each offset is either in `events` or in `unused`, which has the acknowledgements to send for
+    offsets without an event. `error` is set if a batch was damaged.
+    """
 
     events: list[ShareEvent]
     unused: list[AckRange]
@@ -93,9 +97,9 @@ class Unpacked(NamedTuple):
 
 
 class Unpacker:
-    """Picks the acquired records out of whole batches.
+    """Extracts the acquired records from fetched batches, which may contain other records too.
 
-    It keeps the last batch that it decoded, because a worker that takes a few records at a time
+    It caches the last batch that it decoded, because a worker that takes a few records at a time
     receives the same batch many times.
     """
 
@@ -106,8 +110,12 @@ class Unpacker:
     def unpack(
         self, name: TopicPartition, data: Buffer, acquired: Sequence[AcquiredRecords]
     ) -> Unpacked:
-        """An offset is a gap, which the broker archives, only if intact batches show that it has
-        no record. Offsets from a damaged or missing batch on are released."""
+        """Decode the acquired records of one partition.
+
+        An offset is acknowledged as a gap only if an intact batch shows that it has no record,
+        because the broker never delivers a gap again. If a batch is damaged or missing, its offsets
+        and all later ones are released instead.
+        """
         events: list[ShareEvent] = []
         unused: list[AckRange] = []
         error: ClientError | None = None
@@ -136,17 +144,23 @@ class Unpacker:
         return Unpacked(events, unused, error)
 
     def _batch(self, fetched: FetchedBatch) -> Batch | None:
-        """None for a transaction marker. Raises `ClientError` for damaged data."""
+        """Decode a batch, or return None for a transaction marker.
+
+        Raises `ClientError` for damaged data.
+        """
         if fetched.header.is_control and fetched.intact:
             return None
-        key = (fetched.topic, fetched.partition), fetched.header  # the header has the checksum
+        key = (fetched.topic, fetched.partition), fetched.header  # the header includes the CRC
         if self._last is None or self._last[0] != key:
             self._last = key, decoded(fetched, self._limit)
         return self._last[1]
 
 
 def _events(batch: Batch, first: int, last: int, count: int) -> list[ShareEvent]:
-    """Slices of the whole batch's columns, which are kept for its next part."""
+    """Build the events for offsets `first` to `last`, with the delivery count `count`.
+
+    The columns of the whole batch are decoded and cached, ready for the batch's next range.
+    """
     part = slice(batch.index(first), batch.index(last + 1))
     rows = zip(
         repeat(batch.topic),

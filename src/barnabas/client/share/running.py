@@ -1,5 +1,7 @@
-"""What the asyncio and the blocking share consumer have in common: the engine's thread, and the
-calls that never wait."""
+"""The parts that the asyncio and the blocking share consumer have in common.
+
+These are the engine's thread, and the calls that never wait.
+"""
 
 from __future__ import annotations
 
@@ -36,23 +38,27 @@ _log = logging.getLogger("barnabas.client")
 T = TypeVar("T")
 CLOSED: Final = "the consumer is closed"
 PORTION_MS: Final = 100
-"""A loop over events acquires about as many at once as it handles in this time."""
+"""An iteration acquires about as many records per fetch as the application handles in this time."""
 
 
 def deserialized(decoder: Decoder, event: ShareEvent, *, may_block: bool) -> ShareEvent[Any, Any]:
-    """Raises `DeserializationError`, and unless `may_block`, `SchemaLookupNeeded`."""
+    """Return the event with its key and value deserialized.
+
+    Raises `DeserializationError`. Without `may_block`, it raises `SchemaLookupNeeded` instead of
+    sending a request to the schema registry.
+    """
     decode = decoder.decoded if may_block else decoder.decode
     plain = Event._make(event[: len(Event._fields)])
     return ShareEvent(*decode(plain), event.delivery_count, event.timestamp_type)
 
 
 class ShareRuntime:
-    """An engine and its thread. The constructor joins the group, and blocks."""
+    """An engine and its thread. The constructor blocks until it has joined the group."""
 
     def __init__(self, setup: ShareSettings, counters: ShareCounters) -> None:
         self.setup, self._counters = setup, counters
         self.in_threads: set[object] = set()
-        """The records for which a handler runs in a thread."""
+        """The records whose handler is running in a thread, even from an earlier `process`."""
         self.inherited = False
         self.thread = LoopThread("barnabas-share-consumer", lambda: ClientError(CLOSED))
         try:
@@ -68,12 +74,12 @@ class ShareRuntime:
 
     @property
     def subscription(self) -> tuple[str, frozenset[str]]:
-        """Its group and its topics."""
+        """The consumer's group id and its topics."""
         return self.setup.config.group_id, frozenset(self.setup.topics)
 
     @property
     def has_read(self) -> bool:
-        """Whether it has had records."""
+        """Whether any record has been acquired."""
         return self._counters.acquired > 0
 
     async def _open(self) -> ShareEngine:
@@ -87,9 +93,12 @@ class ShareRuntime:
         return engine
 
     def close(self, error: BaseException | None = None) -> None:
-        """Close the engine, after the application's `error` if any, and end the thread. Blocks."""
+        """Close the engine and stop its thread. Blocks.
+
+        `error` is the exception that is ending the application's work, if there is one.
+        """
         try:
-            if self.thread.alive:  # the program's end may have closed it
+            if self.thread.alive:  # it may already have been closed at exit
                 self.thread.call(self._close(error))
         finally:
             self.thread.stop()
@@ -103,16 +112,20 @@ class ShareRuntime:
             self._ports.close()
 
     def dismiss(self) -> None:
-        """Close in the background. An exception that is ending the program counts against the job."""
+        """Close in the background, without waiting.
+
+        If an exception is ending the program, it counts as a failed attempt of the record in
+        progress.
+        """
         error = sys.exception() or getattr(sys, "last_value", None)
         self.thread.end_after(self._close(error))
 
     async def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` on the engine's loop, from another loop."""
+        """Run `work` on the engine's event loop, and await it from another event loop."""
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.thread.loop))
 
     def raise_failures(self) -> None:
-        """Raises `AcknowledgementFailed` for those that were not reported yet."""
+        """Raise `AcknowledgementFailed` for the failed acknowledgements not yet reported."""
         failures: dict[Position, Exception] = {}
         with suppress(IndexError):
             while True:
@@ -122,7 +135,7 @@ class ShareRuntime:
             raise AcknowledgementFailed(failures)
 
     def raise_errors(self) -> None:
-        """Raises what has gone wrong with fetches or with the membership."""
+        """Raise the engine's fatal error, or its next error from fetching or heartbeats."""
         if self.engine.fatal is not None:
             raise self.engine.fatal
         try:
@@ -132,10 +145,11 @@ class ShareRuntime:
         raise error
 
     def take(self, limit: int, *, may_block: bool) -> list[ShareEvent[Any, Any]]:
-        """Up to `limit` deserialized events, after raising any pending error.
+        """Raise any pending error, then return up to `limit` deserialized events.
 
-        A record that cannot be deserialized ends the list. If it comes first, its error is raised,
-        and it is released, unless the registry is at fault: then the next call tries it again.
+        The list ends before a record that cannot be deserialized. If that record is the first, its
+        error is raised and the record is released. If the schema registry is at fault, the record
+        is kept instead, and the next call tries it again.
         """
         engine, decoder = self.engine, self.setup.decoder
         if engine.failures or engine.errors or engine.fatal:
@@ -161,8 +175,11 @@ class ShareRuntime:
 
 
 class Portions:
-    """How many records a loop acquires at once: one for slow work, so that other workers get the
-    rest, and up to `max_portion` for fast work."""
+    """Decides how many records an iteration acquires per fetch.
+
+    For slow work it is one, so that other workers get the rest. For fast work it grows up to
+    `max_portion`.
+    """
 
     def __init__(self, running: ShareRuntime) -> None:
         self._engine, self._clock = running.engine, running.engine.clock
@@ -172,7 +189,11 @@ class Portions:
         self._size = 1
 
     def starting_with(self, event: ShareEvent[Any, Any]) -> Iterator[ShareEvent[Any, Any]]:
-        """An event from `ShareRuntime.take`, and the following ones that need none of its checks."""
+        """Yield `event`, which came from `ShareRuntime.take`, and then further ready events.
+
+        The further events skip `take`, for speed. So they are yielded only while there is no
+        deserializer to apply and no error to raise.
+        """
         if not self._handled:
             self._since_ms = self._clock.monotonic_ms()
         engine = self._engine
@@ -186,7 +207,7 @@ class Portions:
         self._handled += handled
 
     def next_size(self) -> int:
-        """The loop has handled all that it was given."""
+        """Return how many records to acquire next. Call it when the earlier ones are handled."""
         if self._handled:
             took_ms = max(1, self._clock.monotonic_ms() - self._since_ms)
             fitting = self._handled * PORTION_MS // took_ms
@@ -196,7 +217,7 @@ class Portions:
 
 
 class ShareConsumerBase(Generic[K, V]):
-    """A share consumer of keys K and values V: bytes, unless there are deserializers."""
+    """The base of both share consumers. Keys (K) and values (V) are bytes unless deserialized."""
 
     def __init__(self, *what: object, **options: object) -> None:
         self._setup = share_settings(what, options)
@@ -205,14 +226,14 @@ class ShareConsumerBase(Generic[K, V]):
         self._begin()
 
     def _begin(self) -> None:
-        """The rest of the constructor."""
+        """Do the subclass's part of the constructor."""
         raise NotImplementedError
 
     def _opened(self, running: ShareRuntime) -> None:
         self._running, self._registered = running, OpenConsumer(self, running)
 
     def _reading(self) -> ShareRuntime:
-        """`_core`, for a call that takes records."""
+        """Return the runtime, like `_core`, and note that the application is taking records."""
         running = self._core()
         self._registered.reads()
         return running
@@ -233,7 +254,11 @@ class ShareConsumerBase(Generic[K, V]):
         return self._core().engine
 
     def _report_at_close(self, running: ShareRuntime, *, failing: bool) -> None:
-        """`failing`: another exception is on its way, which must not be replaced."""
+        """Raise `AcknowledgementFailed` if acknowledgements have failed.
+
+        If another exception is propagating (`failing`), the error is only logged, so as not to
+        replace it.
+        """
         try:
             running.raise_failures()
         except AcknowledgementFailed as error:
@@ -244,8 +269,8 @@ class ShareConsumerBase(Generic[K, V]):
     def accept(self, event: ShareEvent[K, V]) -> None:
         """Mark `event` as done, so that it is not delivered again.
 
-        Acknowledgements are sent in the background. `commit` waits for them. One that fails raises
-        `AcknowledgementFailed` from the next call that takes events, commits or closes.
+        Acknowledgements are sent in the background, and `commit` waits for them. If one fails, the
+        next call that takes events, commits or closes raises `AcknowledgementFailed`.
 
         Example:
             consumer.accept(event)
@@ -264,7 +289,7 @@ class ShareConsumerBase(Generic[K, V]):
     def release(self, event: ShareEvent[K, V], error: BaseException | None = None) -> None:
         """Give `event` back for another attempt, unless it has reached the group's delivery limit.
 
-        `error` is the reason that its dead letter shows.
+        If the record becomes a dead letter, `error` is recorded in it as the reason.
 
         Example:
             consumer.release(event)
@@ -274,7 +299,7 @@ class ShareConsumerBase(Generic[K, V]):
     def reject(self, event: ShareEvent[K, V], error: BaseException | None = None) -> None:
         """Never deliver `event` again. It goes to the group's dead letter topic, if there is one.
 
-        `error` is the reason that its dead letter shows.
+        `error` is recorded in the dead letter as the reason.
 
         Example:
             consumer.reject(event)
@@ -290,7 +315,10 @@ class ShareConsumerBase(Generic[K, V]):
         self._engine_for(event).keep(event)
 
     def assignment(self) -> list[tuple[str, int]]:
-        """The (topic, partition) pairs that this member reads: all of its topics, once it has joined."""
+        """Return the (topic, partition) pairs that this member reads.
+
+        Once it has joined the group, these are all partitions of its topics.
+        """
         return list(self._core().engine.sources.names)
 
     def metrics(self) -> Metrics:

@@ -1,7 +1,23 @@
-"""A member's share session with one leader: its connection, and the verdicts to send there.
+"""A member's share session with one leader: its connection, and the acknowledgements to send.
 
-The broker releases a session's records when its connection ends. So a session is never resumed:
-after a failure it is over, with all its locks, and the engine starts another.
+| state  | represented by     | next                                                           |
+|--------|--------------------|----------------------------------------------------------------|
+| new    | `_epoch` is `OPEN` | The first ShareFetch connects, and opens the session.          |
+| open   | `_epoch` above 0   | `close`, a failed request or a lost connection ends it.        |
+| ended  | `ended` is true    | This state is final.                                           |
+
+The broker releases a session's records when its connection ends. So a session has a connection of
+its own, and is never resumed. After a failure it is over, with all its locks, and the engine starts
+another.
+
+A verdict is the acknowledgement chosen for a record (see `verdicts`). The application's verdicts
+wait in `outbox`, and are in `in_flight` until the response arrives. The engine then reports each as
+confirmed or failed. Verdicts that the engine makes itself wait in `unused`, and their outcome is
+not reported.
+
+At most one fetch (`asked`) and one request with these verdicts (`acknowledging`) are in flight, and
+they may be the same request. Lock renewals are sent separately. Requests are pipelined. Each takes
+its epoch just as it is written to the connection, so the broker receives the epochs in order.
 """
 
 from __future__ import annotations
@@ -41,11 +57,11 @@ _WITH_RENEWAL: Final = 2
 _AS_WORKER: Final = encode_tag(WORKER)
 B = TypeVar("B", fetch.AcknowledgementBatch, ack.AcknowledgementBatch)
 Ranges: TypeAlias = dict[tuple[TopicIdPartition, Verdict], list[tuple[int, int]]]
-"""First and last offsets, by partition and verdict."""
+"""Inclusive (first, last) offset ranges to acknowledge, by partition and verdict."""
 
 
 class Outgoing(NamedTuple):
-    """The application's verdict on some records. It is told whether the broker confirms it."""
+    """The application's verdict on some records. The application is notified if it fails."""
 
     partition: TopicIdPartition
     verdict: Verdict
@@ -53,7 +69,7 @@ class Outgoing(NamedTuple):
 
 
 class Session:
-    """Requests are pipelined: each takes its epoch as it is written, so their order is the same."""
+    """The share session with the leader `node`. Only the engine's thread uses it."""
 
     def __init__(self, cluster: Cluster, config: ShareConfig, member_id: str, node: int) -> None:
         self._cluster = cluster
@@ -66,33 +82,36 @@ class Session:
         self._ended = False
         self.lock_ms = 30_000
         self.extended = False
-        """Whether the leader knows `wire/share_tags.py`."""
+        """Whether the leader supports Barnabas's tagged fields (`wire/share_tags.py`)."""
         self.held = 0
-        """How many of its records have no verdict."""
+        """How many records of this session are locked and have no verdict yet."""
         self.outbox: list[Outgoing] = []
         self.in_flight: list[Outgoing] = []
         self.unused: Ranges = {}
-        """Verdicts on offsets that the application has not seen."""
+        """The engine's own verdicts that wait to be sent: gaps, and records that it hands back."""
         self.asked = 0
-        """How many records the fetch in flight may acquire; 0 without one."""
+        """How many records the fetch in flight may acquire, or 0 if no fetch is in flight."""
         self.acknowledging = False
         self.drained = False
         """Whether the last fetch found nothing."""
         self.empty_ms: tuple[int, int] | None = None
-        """When the first and the last of the latest fetches began that waited, and found no job due."""
+        """The start times of the first and the last fetch in the current run of empty fetches.
+
+        Only fetches that waited and found no job due count. Any other fetch resets this to None.
+        """
 
     @property
     def ended(self) -> bool:
-        """Whether its locks are gone."""
+        """Whether the session is over, so that all its locks are lost."""
         return self._ended or (self._connection is not None and self._connection.closed)
 
     @property
     def busy(self) -> bool:
-        """Whether it has something to send, or waits for a response."""
+        """Whether the session has something to send, or is waiting for a response."""
         return bool(self.asked or self.acknowledging or self.outbox or self.unused)
 
     def take_verdicts(self) -> Ranges:
-        """All that there is to acknowledge. `outbox` becomes `in_flight`."""
+        """Return all verdicts that wait to be sent, and move `outbox` to `in_flight`."""
         ranges, self.in_flight = self.unused, self.outbox
         self.unused, self.outbox, self.acknowledging = {}, [], True
         for partition, verdict, events in self.in_flight:
@@ -123,7 +142,10 @@ class Session:
         request: fetch.ShareFetchRequest | ack.ShareAcknowledgeRequest,
         kind: type[R],
     ) -> R:
-        """Raises `ClientError` or `KafkaError`; the caller then ends the session."""
+        """Send a request with the next session epoch, and return the response.
+
+        Raises `ClientError` or `KafkaError`. The caller must then end the session.
+        """
         if self._connection is None or self.ended:
             raise ConnectionLost(f"the share session with node {self.node} was lost")
         request.group_id, request.member_id = self._config.group_id, self._member_id
@@ -141,7 +163,10 @@ class Session:
     async def fetch(
         self, partitions: Sequence[TopicIdPartition], wait_ms: int, ranges: Ranges
     ) -> ShareFetchResponse:
-        """Acknowledge `ranges`, then acquire up to `asked` records. Raises `ClientError`, `KafkaError`."""
+        """Acknowledge `ranges` and acquire up to `asked` records, in one ShareFetch.
+
+        Raises `ClientError` or `KafkaError`.
+        """
         if self._connection is None:
             await self._connect()
         config = self._config
@@ -178,7 +203,10 @@ class Session:
     async def acknowledge(
         self, ranges: Ranges, *, renew: bool = False
     ) -> dict[TopicIdPartition, Exception]:
-        """Returns the partitions that were not confirmed. Raises `ClientError`, `KafkaError`."""
+        """Acknowledge `ranges`, and return the error of each partition that was not confirmed.
+
+        Raises `ClientError` or `KafkaError` if the whole request fails.
+        """
         topics: dict[bytes, list[ack.AcknowledgePartition]] = defaultdict(list)
         for (topic_id, index), batches in _batches(ranges, ack.AcknowledgementBatch).items():
             topics[topic_id].append(ack.AcknowledgePartition(index, batches))
@@ -188,7 +216,7 @@ class Session:
         return self.refusals(ranges, await self._request(request, ShareAcknowledgeResponse))
 
     def refusals(self, ranges: Ranges, response: R) -> dict[TopicIdPartition, Exception]:
-        """The partitions of `ranges` that a response does not confirm."""
+        """Return the error of each partition in `ranges` that the response does not confirm."""
         outcomes = {
             (topic.topic_id, part.partition_index): (
                 (part.acknowledge_error_code, part.acknowledge_error_message)
@@ -206,7 +234,10 @@ class Session:
         return failed
 
     async def close(self) -> None:
-        """Release what is still held, and disconnect. A failure has the same effect."""
+        """Send the verdicts in `unused`, close the session and disconnect.
+
+        The broker releases all records that are still locked, even if the request fails.
+        """
         try:
             if self._epoch != OPEN:
                 self._epoch = CLOSE
@@ -221,8 +252,11 @@ class Session:
 def _batches(
     ranges: Ranges, make: Callable[[int, int, list[int]], B]
 ) -> dict[TopicIdPartition, list[B]]:
-    """Each partition's batches in ascending order. Failures are not joined, so that each gets its
-    own jitter."""
+    """Build each partition's acknowledgement batches, in ascending order.
+
+    Adjacent ranges are merged, except those of failed attempts, so that each of them gets its own
+    backoff jitter.
+    """
     found: dict[TopicIdPartition, list[B]] = defaultdict(list)
     for (partition, verdict), own in ranges.items():
         typed = [AckRange(first, last, verdict.kind) for first, last in own]

@@ -16,9 +16,13 @@ from barnabas.serialization.conversion import conversion
 from barnabas.wire.addresses import DEFAULT, Address, parse_addresses
 
 ACQUIRE_MODES: Final = ("batch_optimized", "record_limit")
-"""In the order of their numbers in ShareFetch."""
+"""The values of `share.acquire.mode`. Each one's index is its number in ShareFetch."""
 MAX_PORTION: Final = 1_000
-"""Half of a partition's default limit of locks. A fetch costs as much as 600 records do."""
+"""The most records per fetch, unless `max.poll.records` is set.
+
+This is half of a partition's default limit on record locks. It is large because a fetch costs as
+much as 600 records.
+"""
 _GROUP: Final = "a share group has one for all members: set the group config share."
 _UNSUPPORTED: Final = {
     **{n: v for n, v in unsupported_configs.CONSUMER.items() if n != "share.acquire.mode"},
@@ -38,10 +42,14 @@ class ShareConfig:
     group_id: str = ""
     client_rack: str = ""
     share_acquire_mode: str = "record_limit"
-    """Kafka's default, batch_optimized, gives one member a whole batch however few it asked for."""
+    """Whether a fetch may acquire more records than were requested.
+
+    Kafka's default, batch_optimized, gives one member a whole batch, however few records it asked
+    for.
+    """
     max_poll_records: int = 500
     max_poll_interval_ms: int = 300_000
-    """How long the locks of records that wait in the consumer are renewed while none is taken."""
+    """How long acquired records are kept and renewed while the application takes none of them."""
     revoke_timeout_ms: int = 30_000
     """How long `process` waits for running handlers when it stops."""
     fetch_min_bytes: int = 1
@@ -69,7 +77,7 @@ class ShareSettings(NamedTuple):
     config: ShareConfig
     decoder: Decoder | None
     max_portion: int
-    """The most records of one fetch: `max.poll.records` if that was set."""
+    """The most records per fetch: `max.poll.records` if it was set, or else `MAX_PORTION`."""
 
 
 def share_settings(what: Sequence[object], options: Mapping[str, object]) -> ShareSettings:

@@ -1,7 +1,10 @@
-"""Which partitions a share consumer reads, and from which leaders.
+"""Tracks which partitions a share consumer reads, and from which leaders.
 
-It reads every partition of its topics, so that it is never idle while another partition has a backlog.
-Leaders serve any member, on Apache Kafka too. The assignment shows which partitions are surely ready.
+A consumer reads every partition of its topics, not only the assigned ones, so that it is never idle
+while another partition has a backlog. Leaders serve any member of the group, on Apache Kafka too.
+
+The assignment shows which partitions are certainly ready to be read. If an unassigned partition
+returns an error, it rests: it is left out for `REST_MS`, and the error is not reported.
 """
 
 from __future__ import annotations
@@ -19,11 +22,11 @@ from barnabas.wire.partitions import TopicIdPartition
 
 _log = logging.getLogger("barnabas.client")
 REST_MS: Final = 1_000
-"""How long a partition that is assigned to others is left out after an error."""
+"""How long a partition that is not assigned to this member is left out after an error."""
 
 
 class Sources:
-    """Set `stale` to have the metadata refreshed."""
+    """The partitions to read, grouped by leader. Set `stale` to have the metadata refreshed."""
 
     def __init__(self, cluster: Cluster, membership: Membership, topics: Sequence[str]) -> None:
         self._cluster = cluster
@@ -39,7 +42,7 @@ class Sources:
         """Whether `leaders` has every partition."""
 
     def update(self) -> None:
-        """Follow a change of the membership, of the metadata, or of the partitions that rest."""
+        """Recompute `leaders` after a change of membership, metadata or resting partitions."""
         metadata, assigned = self._cluster.metadata, self._membership.assignment
         known = filter(None, map(metadata.topics.get, self._topics if assigned else ()))
         others = {(topic.id, index) for topic in known for index in topic.partitions}
@@ -50,13 +53,17 @@ class Sources:
             leaders[metadata.leader(topic, index)].append((topic_id, index))
             names += [(topic, index)] if topic else []
         self.is_complete = bool(leaders) and -1 not in leaders and not self._resting
-        # New partitions raise the epoch, whichever member gets them.
+        # Refresh the metadata if a leader is unknown or the epoch has changed. New partitions raise
+        # the epoch, whichever member they are assigned to.
         self.stale |= bool(leaders.pop(-1, None)) or self._epoch != self._membership.epoch
         self._epoch, self.leaders, self.names = self._membership.epoch, leaders, sorted(names)
 
     def rest(self, partition: TopicIdPartition) -> bool:
-        """Leave a partition out for a while, unless it is assigned. The group may have no state for
-        it yet; otherwise the members that it is assigned to report its error."""
+        """Leave a partition out for `REST_MS` after an error. Returns False if it is assigned.
+
+        The error of an unassigned partition can be ignored. Either the group has no state for the
+        partition yet, or the members that it is assigned to will report the error.
+        """
         if partition in self._membership.assignment:
             return False
         self._resting[partition] = self._clock.monotonic_ms() + REST_MS
@@ -65,7 +72,7 @@ class Sources:
         return True
 
     def begin_refresh(self) -> bool:
-        """Whether the caller must now run `refresh`."""
+        """Whether a metadata refresh is due. If it returns True, the caller must run `refresh`."""
         age_ms = self._clock.monotonic_ms() - self._cluster.metadata.updated_ms
         due = self.stale or self._resting or age_ms > self._cluster.config.metadata_max_age_ms
         if self._refreshing or not due:
@@ -74,7 +81,7 @@ class Sources:
         return True
 
     async def refresh(self, done: Callable[[AuthenticationFailed | None], None]) -> None:
-        """Ask for the metadata, call `done`, and pause."""
+        """Refresh the metadata and call `done`, then back off before allowing another refresh."""
         refusal = None
         try:
             await self._cluster.refresh(self._topics)

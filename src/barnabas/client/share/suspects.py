@@ -1,8 +1,12 @@
-"""Runs a record that keeps losing its workers while no other job runs.
+"""Runs a suspect, a record that may have crashed earlier workers, while no other job runs.
 
-Only then can a crash be blamed on it. Barnabas asks for this after four losses in a row; on Apache Kafka
-it is a job's last attempt. The worker must first finish its other jobs. If that takes
-too long it declines suspects for a while, so that one long job does not keep it idle.
+Only then can a further crash be blamed on that record. A Barnabas broker marks a record as a
+suspect after four workers in a row were lost while they held it. On Apache Kafka, a job is treated
+as one at its last attempt.
+
+The worker must first finish its other jobs. If that takes too long, it hands the suspect back, and
+declines suspects for a while whenever it is busy. One long job therefore cannot keep the rest of
+the worker idle.
 """
 
 from __future__ import annotations
@@ -15,13 +19,16 @@ from barnabas.client.share.records import ShareEvent
 from barnabas.client.share.verdicts import uncounted
 
 PATIENCE_MS: Final = 5_000
-"""The first wait for other jobs. It doubles after each miss, so a suspect runs in the end."""
+"""How long a suspect first waits for the other jobs to end.
+
+The wait doubles each time that it runs out, so that a suspect runs eventually.
+"""
 DECLINING_FACTOR: Final = 4
-"""After a miss the worker declines for this many times as long as it waited."""
+"""After a wait has run out, suspects are declined for this many times the length of that wait."""
 
 
 class Suspects:
-    """While `is_active`, the consumer neither fetches nor offers other records."""
+    """The suspects that this worker holds. While `is_active`, no other records are offered."""
 
     def __init__(self, holdings: Holdings) -> None:
         self._holdings = holdings
@@ -33,13 +40,14 @@ class Suspects:
 
     @property
     def is_active(self) -> bool:
-        """Whether a suspect runs, or waits for the worker's other jobs."""
+        """Whether a suspect is running, or is waiting for the worker's other jobs to end."""
         return self.running is not None or bool(self.waiting)
 
     def next(self, now_ms: int, *, busy: bool, wanted: bool) -> ShareEvent | None:
-        """The suspect that starts now, if any.
+        """Return the suspect to start now, or None.
 
-        `busy`: the application works on records. `wanted`: it asks for more, and its verdicts are stored.
+        `busy` says that the application is working on records. `wanted` says that it has requested
+        more, and that the broker has stored all its acknowledgements.
         """
         if self.running is not None:
             if not wanted or (busy and self._holdings.holds(self.running)):
@@ -53,7 +61,8 @@ class Suspects:
         if self._deadline_ms is None:
             self._deadline_ms = now_ms + self._patience_ms
         missed = now_ms >= self._deadline_ms
-        # To decline would cost the record its last delivery on Apache Kafka.
+        # On Apache Kafka, start the suspect after the wait even if other jobs still run. Declining
+        # it would use up the record's last delivery.
         if wanted and (not busy or (missed and not lease.session.extended)):
             self._patience_ms, self._deadline_ms = PATIENCE_MS, None
             self.running = self.waiting.popleft()

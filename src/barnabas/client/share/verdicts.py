@@ -1,4 +1,4 @@
-"""The acknowledgements that a share consumer can send. Pure."""
+"""The acknowledgements that a share consumer can send, called verdicts. No I/O."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from barnabas.wire.private_tags import UNSEEN_RECORDS, encode_tag
 
 
 class Verdict(NamedTuple):
-    """A type of acknowledgement, and the tags that refine it on Barnabas.
+    """An acknowledgement type (`kind`), with the tagged fields that refine it on Barnabas.
 
-    The other fields repeat what the consumer must do itself on a broker that skips the tags.
+    Other brokers ignore the tags. `backs_off` and `postponed_ms` repeat their meaning, so that the
+    consumer can apply the delay itself (see `plain_brokers`).
     """
 
     kind: int
@@ -23,22 +24,25 @@ class Verdict(NamedTuple):
 
 
 def uncounted(delay_ms: int = 0) -> Verdict:
-    """A release that uses up no attempt."""
+    """Return a release that uses up no attempt on Barnabas."""
     return Verdict(RELEASE, encode_tag(share_tags.POSTPONE, share_tags.DELAY.pack(delay_ms)))
 
 
 def postponed(delay_ms: int) -> Verdict:
-    """The job is to run again after a delay, on any broker without using up an attempt."""
+    """Return a verdict that runs the job again after a delay, using no attempt on any broker."""
     return uncounted(delay_ms)._replace(postponed_ms=delay_ms)
 
 
 def failed(error: BaseException) -> Verdict:
-    """A failed attempt. The next one waits, even if the group sets no delay."""
+    """Return the release for a failed attempt. It backs off even if the group sets no delay."""
     return Verdict(RELEASE, encode_tag(share_tags.BACK_OFF) + _error_tag(error), backs_off=True)
 
 
 def with_error(kind: int, error: BaseException | None) -> Verdict:
-    """A release or a rejection, with the error for its dead letter. Raises `TypeError`."""
+    """Return a release or a rejection that carries `error` for the record's dead letter.
+
+    Raises `TypeError` if `error` is not an exception.
+    """
     if error is not None and not isinstance(error, BaseException):
         raise TypeError(f"error: expected an exception, not {type(error).__name__}")
     return Verdict(kind, b"" if error is None else _error_tag(error))
@@ -54,5 +58,5 @@ ACCEPTED: Final = Verdict(ACCEPT)
 RELEASED: Final = Verdict(RELEASE)
 RENEWED: Final = Verdict(RENEW)
 UNSEEN: Final = Verdict(RELEASE, encode_tag(UNSEEN_RECORDS))
-"""No application has worked on the record, so Barnabas undoes the delivery."""
+"""Releases a record that the application never worked on. Barnabas does not count the delivery."""
 RUNS_ALONE: Final = Verdict(RENEW, encode_tag(share_tags.SUSPECT))
