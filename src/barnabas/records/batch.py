@@ -1,7 +1,8 @@
 """The 61-byte header of a record batch (magic 2, KIP-98), read and changed in place.
 
-All integers are big-endian. The CRC covers everything from the attributes on, so that a leader
-sets base offset and leader epoch without computing it again; a timestamp costs a new CRC.
+All integers are big-endian. The CRC covers everything from the attributes on. So a leader can set
+the base offset and the leader epoch without computing the CRC again, but changing a timestamp needs
+a new CRC.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from barnabas.wire.primitives import Buffer
 
 HEADER_SIZE: Final = 61
 LOG_OVERHEAD: Final = 12
-"""Bytes of base offset and length, which the length itself does not count."""
+"""The size of the base offset and length fields, which a batch's length does not include."""
 
 MIN_BATCH_LENGTH: Final = HEADER_SIZE - LOG_OVERHEAD
 
-# Where the header's fields are. The base offset comes first.
+# The byte positions of the header's fields. The base offset is at position 0.
 LENGTH_OFFSET: Final = 8
 LEADER_EPOCH_OFFSET: Final = 12
 MAGIC_OFFSET: Final = 16
@@ -42,7 +43,7 @@ TRANSACTIONAL_BIT: Final = 0x10
 CONTROL_BIT: Final = 0x20
 DELETE_HORIZON_BIT: Final = 0x40
 KNOWN_ATTRIBUTES: Final = 0x7F
-"""Kafka keeps only these where it changes the times of a header."""
+"""The defined attribute bits. Kafka clears all others when it changes a header's timestamps."""
 
 NO_PRODUCER_ID: Final = -1
 NO_PRODUCER_EPOCH: Final = -1
@@ -64,7 +65,9 @@ _new: Final = tuple.__new__
 
 
 class BatchHeader(NamedTuple):
-    """The header's fields as stored; times are ms, `batch_length` leaves out its first 12 bytes."""
+    """The header's fields as stored. Times are in ms, and `batch_length` excludes the first 12
+    bytes.
+    """
 
     base_offset: int
     batch_length: int
@@ -82,12 +85,14 @@ class BatchHeader(NamedTuple):
 
     @property
     def last_offset(self) -> int:
-        """Offset of the last record the batch had when it was produced; compaction keeps it."""
+        """The offset of the last record that the batch was produced with, even if compaction
+        removed it.
+        """
         return self.base_offset + self.last_offset_delta
 
     @property
     def next_offset(self) -> int:
-        """Base offset of whatever follows."""
+        """The first offset after this batch."""
         return self.base_offset + self.last_offset_delta + 1
 
     @property
@@ -97,7 +102,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def codec(self) -> int:
-        """Compression, 0 to 7; only 0 to 4 are defined (`compression.Codec`)."""
+        """The compression codec, from 0 to 7. Only 0 to 4 are defined (`compression.Codec`)."""
         return self.attributes & CODEC_MASK
 
     @property
@@ -129,13 +134,13 @@ class BatchHeader(NamedTuple):
 
 
 def add_to_sequence(sequence: int, increment: int) -> int:
-    """`sequence` + `increment`; after 2147483647 comes 0."""
+    """Add `increment` to a sequence number, which wraps to 0 after 2147483647."""
     total = sequence + increment
     return total if total <= MAX_INT32 else total - MAX_INT32 - 1
 
 
 def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
-    """The header at `pos`, unchecked except that 61 bytes are there, else `CorruptRecord`."""
+    """Read the header at `pos` without validating it. Raises `CorruptRecord` if it is cut off."""
     try:
         return _new(BatchHeader, _unpack_header(buf, pos))
     except StructError:
@@ -149,10 +154,10 @@ def crc_valid(buf: Buffer, pos: int, size: int) -> bool:
 
 
 def iter_batches(buf: Buffer) -> Iterator[tuple[int, BatchHeader]]:
-    """Each whole batch as (position, header); stops before one that `buf` cuts off.
+    """Yield (position, header) for each complete batch. Stops before a batch that is cut off.
 
-    Raises `CorruptRecord` at a length below 49 or a magic other than 2 (`legacy` reads 0 and 1):
-    nothing behind such a place can be found. CRCs are not checked.
+    Raises `CorruptRecord` at a length below 49 or a magic other than 2, because no later batch can
+    be located then. `legacy.py` reads magic 0 and 1. CRCs are not checked.
     """
     pos = 0
     end = len(buf)
@@ -169,13 +174,13 @@ def iter_batches(buf: Buffer) -> Iterator[tuple[int, BatchHeader]]:
 
 
 def assign(buf: bytearray | memoryview, pos: int, base_offset: int, leader_epoch: int) -> None:
-    """Set base offset and partition leader epoch of the batch at `pos`; its CRC stays good."""
+    """Set the base offset and leader epoch of the batch at `pos`. Its CRC stays valid."""
     _BASE_OFFSET.pack_into(buf, pos, base_offset)
     _LEADER_EPOCH.pack_into(buf, pos + LOG_OVERHEAD, leader_epoch)
 
 
 def set_append_time(buf: bytearray | memoryview, pos: int, ms: int) -> None:
-    """Make `ms` the time of every record of the batch at `pos` (LogAppendTime); new CRC."""
+    """Make `ms` the LogAppendTime of all records in the batch at `pos`, and update its CRC."""
     attributes = _ATTRIBUTES.unpack_from(buf, pos + ATTRIBUTES_OFFSET)[0] & KNOWN_ATTRIBUTES
     _ATTRIBUTES.pack_into(buf, pos + ATTRIBUTES_OFFSET, attributes | APPEND_TIME_BIT)
     _TIMESTAMP.pack_into(buf, pos + MAX_TIMESTAMP_OFFSET, ms)

@@ -29,10 +29,10 @@ from barnabas.records.record import Headers, Record
 from barnabas.wire.primitives import uvarint_size
 
 NewRecord: TypeAlias = tuple[bytes | None, bytes | None, int, Headers]
-"""(key, value, timestamp in ms, headers)"""
+"""A record to be built: (key, value, timestamp in ms, headers)."""
 
 MAX_RECORD_OVERHEAD: Final = 21
-"""Most bytes of a record beside key, value, headers and their lengths (as Kafka estimates)."""
+"""Kafka's bound on a record's bytes, apart from its key, value, headers and their lengths."""
 
 
 def build_batch(
@@ -49,9 +49,10 @@ def build_batch(
     control: bool = False,
     log_append_time: int | None = None,
 ) -> bytearray:
-    """A batch of `records` with consecutive offsets; `ValueError` when there is none.
+    """Build a batch of `records` with consecutive offsets. Raises `ValueError` if there are none.
 
-    `log_append_time` (ms) makes it a batch with append time; the records keep their own deltas.
+    With `log_append_time` (ms) the batch has that LogAppendTime. The records still keep their
+    timestamp deltas.
     """
     if not records:
         raise ValueError("a batch needs a record")
@@ -64,7 +65,7 @@ def build_batch(
     )
     writer = RecordWriter(base_timestamp)
     for key, value, timestamp, headers in records:
-        # The compiled kernel takes no other buffer than `bytes`.
+        # The compiled kernel accepts only `bytes`, and no other type of buffer.
         writer.append(
             None if key is None else bytes(key),
             None if value is None else bytes(value),
@@ -97,11 +98,11 @@ def rebuild_batch(
     level: int | None = None,
     delete_horizon: int | None = None,
 ) -> bytearray:
-    """The batch of `header` with only `records` left in it, as compaction writes it.
+    """Rebuild the batch of `header` with only `records` left in it, as compaction does.
 
-    Offsets, producer fields, codec and time type stay; the count is that of `records`, the base
-    timestamp is that of the first one or, with `delete_horizon`, the horizon (KIP-534). Without
-    records it becomes a bare header without codec (`writeEmptyHeader`).
+    The offsets, producer fields, codec and timestamp type are kept. The base timestamp is that of
+    the first record, or the delete horizon if the batch has or gets one (KIP-534). Without records,
+    the result is an uncompressed bare header, as from Kafka's `writeEmptyHeader`.
     """
     attributes = header.attributes
     if not records:
@@ -134,13 +135,13 @@ def rebuild_batch(
 
 
 def recode_batch(header: BatchHeader, payload: bytes, codec: int, level: int | None) -> bytearray:
-    """The batch of `header` with its inflated `payload` under another codec."""
+    """Build the batch of `header` from its decompressed `payload`, compressed with `codec`."""
     attributes = header.attributes & ~0x07 | codec
     return _assemble(header._replace(attributes=attributes), payload, level)
 
 
 def _assemble(header: BatchHeader, payload: bytes, level: int | None) -> bytearray:
-    """Header and compressed payload as one buffer, length and CRC filled in."""
+    """Compress the payload, put the header in front, and fill in the length and the CRC."""
     codec = header.codec
     if codec:
         payload = compress(codec, payload, level)
@@ -154,7 +155,7 @@ def _assemble(header: BatchHeader, payload: bytes, level: int | None) -> bytearr
 def record_size_bound(
     key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]
 ) -> int:
-    """Most bytes that a record can take in a batch, whatever its deltas."""
+    """An upper bound on a record's size in a batch, for any offset and timestamp delta."""
     size = MAX_RECORD_OVERHEAD + 3
     for content in (key, value):
         if content is not None:
@@ -165,8 +166,11 @@ def record_size_bound(
 
 
 def cuts(records: Sequence[NewRecord], limit: int) -> list[int]:
-    """Where to cut `records` into batches of at most `limit` bytes: 0, the starts of the later ones,
-    the end. A record that is larger alone gets a batch of its own."""
+    """The indexes at which to split `records` into batches of at most `limit` bytes.
+
+    The list begins with 0 and ends with `len(records)`. A record that exceeds the limit by itself
+    gets a separate batch.
+    """
     found = [0]
     size = HEADER_SIZE
     for at, (key, value, _, headers) in enumerate(records):

@@ -12,14 +12,16 @@ from barnabas.wire.primitives import Buffer
 
 class _Checksum(Protocol):
     def __call__(self, data: Buffer, value: int = 0, /) -> int:
-        """`value` is the checksum of the bytes before `data`."""
+        """Return the checksum of `data`. To continue a checksum, pass that of the earlier bytes as
+        `value`.
+        """
 
 
 def _load() -> _Checksum:
-    """The function of the package's extension module.
+    """Load `crc32c` directly from the extension module, without importing its package.
 
-    Its `__init__` imports importlib.metadata, email and a command line of its own, a tenth of the
-    time in which a node starts; the extension needs none of that.
+    The package's `__init__` imports importlib.metadata, email and a command line tool, which takes
+    a tenth of a node's start time. The extension needs none of them.
     """
     package = find_spec("crc32c")
     places = None if package is None else package.submodule_search_locations

@@ -1,6 +1,6 @@
-"""Puts a header in front of records that the kernels have encoded.
+"""Assembles a producer's batch by putting a header in front of records that are already encoded.
 
-The bytes are those of `builder.build_batch`.
+The result has the same bytes as `builder.build_batch` would give.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from barnabas.records.batch import (
 from barnabas.wire.primitives import Buffer
 
 Runs: TypeAlias = Sequence[tuple[int, int]]
-"""(index of the first record, timestamp in ms) of each run of records with one timestamp."""
+"""The timestamps of a batch, run-length encoded as (index of the first record, timestamp in ms)."""
 
 _PRODUCER: Final = Struct(">qhi")
 _PRODUCER_OFFSET: Final = 43
@@ -43,7 +43,7 @@ def assemble_batch(
     base_sequence: int = NO_SEQUENCE,
     transactional: bool = False,
 ) -> bytearray:
-    """A batch of `count` encoded records, which `codec` has compressed."""
+    """Build a batch from `count` records that are already encoded, and compressed with `codec`."""
     out = bytearray().join((_EMPTY_HEADER, records))
     size, latest = len(out), NO_TIMESTAMP
     for _, timestamp in runs:
@@ -72,7 +72,7 @@ def assemble_batch(
 def restamp_batch(
     batch: bytes | bytearray, producer_id: int, producer_epoch: int, base_sequence: int
 ) -> bytearray:
-    """A copy of an assembled batch under another producer id, epoch and sequence."""
+    """Copy an assembled batch, with another producer id, epoch and base sequence."""
     out = bytearray(batch)
     _PRODUCER.pack_into(out, _PRODUCER_OFFSET, producer_id, producer_epoch, base_sequence)
     write_crc(out, 0, len(out))

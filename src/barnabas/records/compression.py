@@ -1,4 +1,4 @@
-"""The four codecs of record batches, and compressing with them. `kernels/inflating.py` undoes it."""
+"""Compresses records with Kafka's four codecs. `kernels/inflating.py` decompresses them."""
 
 from __future__ import annotations
 
@@ -26,13 +26,16 @@ _XERIAL_HEADER: Final = XERIAL_MAGIC + b"\x00\x00\x00\x01\x00\x00\x00\x01"
 
 LZ4_BLOCK: Final = 64 * 1024
 LZ4_LONG_BLOCK: Final = 256 * 1024
-"""For data of that size and more: a thread has to take the GIL again after each block."""
+"""The block size for data of at least this size.
+
+Larger blocks are used because a compressing thread has to acquire the GIL again after each one.
+"""
 LZ4_BLOCK_MORE: Final = 4 + LZ4_LONG_BLOCK // 255 + 16
 """The most that a block can grow: its size prefix, plus liblz4's worst-case overhead."""
 _LZ4_STARTS: Final = {size: lz4_start(size) for size in (LZ4_BLOCK, LZ4_LONG_BLOCK)}
 
 LZ4_MAX_LEVEL: Final = 12
-"""Where liblz4 ends; Kafka's 13 to 17 mean the same there."""
+"""The highest level of liblz4. Kafka's levels 13 to 17 have the same effect as this one."""
 
 _INT: Final = Struct(">i")
 _LE32: Final = Struct("<I")
@@ -49,7 +52,8 @@ class Codec(IntEnum):
 
 
 def compress(codec: int, data: Buffer, level: int | None = None) -> bytes:
-    """`data` as one compressed block; `level` as in the `compression.*.level` configs.
+    """Compress `data` as the payload of a batch. `level` is as in the `compression.*.level`
+    configs.
 
     Raises `ValueError` for a codec above 4.
     """
@@ -77,17 +81,20 @@ def _snappy_compress(data: Buffer) -> bytes:
 
 
 def _lz4_compress(data: Buffer, level: int) -> bytes:
-    """A frame of independent blocks; Kafka's default level, 9, is its fast compressor."""
+    """Compress to an lz4 frame of independent blocks.
+
+    As in Kafka, the default level, 9, selects the fast compressor.
+    """
     if level == DEFAULT_LZ4_LEVEL:
         return _lz4_compress_fast(data)
     effort = min(level, LZ4_MAX_LEVEL)
     stream = cramjam.lz4.Compressor(level=effort, content_checksum=False, block_linked=False)
-    stream.compress(bytes(data))  # it takes no views; bytes stay as they are
+    stream.compress(bytes(data))  # it accepts no memoryview; `bytes` are not copied
     return bytes(stream.finish())
 
 
 def _lz4_compress_fast(data: Buffer) -> bytes:
-    """Block by block: unlike the streaming compressor, this releases the GIL."""
+    """Compress block by block, which releases the GIL. The streaming compressor does not."""
     with memoryview(data) as view:
         step = LZ4_BLOCK if len(view) < LZ4_LONG_BLOCK else LZ4_LONG_BLOCK
         header, count = _LZ4_STARTS[step], len(view) // step + 1

@@ -1,6 +1,7 @@
-"""Control records: transaction markers, and what KRaft writes between its metadata records.
+"""Control records: transaction markers, and the records that KRaft writes between its metadata.
 
-The key of each is two int16, version and type. Consumers skip control batches.
+The key of a control record has two int16 fields, the version and the type. Consumers skip control
+batches.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ _MESSAGES: Final[dict[int, type[Message]]] = {
 
 
 class EndMarker(NamedTuple):
-    """How a transaction ended, and the epoch of the coordinator that says so."""
+    """Whether a transaction was committed, and the epoch of the coordinator that decided it."""
 
     commit: bool
     coordinator_epoch: int
@@ -63,9 +64,9 @@ def control_key(kind: ControlType) -> bytes:
 
 
 def parse_control_key(key: bytes | None) -> int:
-    """The kind of control record, perhaps none of `ControlType`. Raises `CorruptRecord`.
+    """The type of a control record, which may be unknown to `ControlType`. Raises `CorruptRecord`.
 
-    A version above 0 is read as 0: versions only add to the end.
+    A version above 0 is read as version 0, because new versions only add fields at the end.
     """
     if key is None or len(key) < _KEY.size:
         raise CorruptRecord("control record key is cut off")
@@ -98,7 +99,7 @@ def build_marker(
     base_offset: int = 0,
     leader_epoch: int = NO_LEADER_EPOCH,
 ) -> bytearray:
-    """The batch that ends a transaction on one partition; `timestamp` in ms."""
+    """Build the batch that ends a transaction on one partition. `timestamp` is in ms."""
     kind = ControlType.COMMIT if marker.commit else ControlType.ABORT
     value = _MARKER.pack(0, marker.coordinator_epoch)
     return build_batch(
@@ -113,9 +114,9 @@ def build_marker(
 
 
 def read_control(record: Record) -> Message | None:
-    """The KRaft message in a record of a control batch; None for kinds unknown, and markers.
+    """Decode the KRaft message in a control record. Returns None for markers and unknown types.
 
-    Raises `CorruptRecord`. A higher version is read as 0, as Kafka does.
+    A higher version is read as version 0, as in Kafka. Raises `CorruptRecord`.
     """
     message = _MESSAGES.get(parse_control_key(record.key))
     if message is None:
@@ -133,7 +134,7 @@ def build_control(
     base_offset: int = 0,
     leader_epoch: int,
 ) -> bytearray:
-    """A control batch of KRaft messages, one record each; `timestamp` in ms."""
+    """Build a control batch with one record for each KRaft message. `timestamp` is in ms."""
     records: list[NewRecord] = [
         (control_key(kind), encode(message, _VALUE_VERSION), timestamp, ())
         for kind, message in messages

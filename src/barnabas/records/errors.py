@@ -1,4 +1,4 @@
-"""What can be wrong with stored or received records."""
+"""The errors for stored or received records that cannot be decoded."""
 
 from __future__ import annotations
 
@@ -10,4 +10,4 @@ class CorruptRecord(ProtocolError):
 
 
 class InflateLimit(CorruptRecord):
-    """A compressed block would grow beyond what the caller allows."""
+    """Decompressing a block would produce more bytes than the caller allows."""

@@ -2,5 +2,8 @@
 
 
 def let_other_threads_run() -> None:
-    """Compiled code keeps the GIL until it returns. The interpreter offers it to waiting threads
-    whenever a plain function begins, so calling this one is enough."""
+    """Give waiting threads a chance to take the GIL.
+
+    Compiled code holds the GIL until it returns. The interpreter offers the GIL to other threads
+    whenever an uncompiled function begins, so calling this empty function is enough.
+    """

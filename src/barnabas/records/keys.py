@@ -1,4 +1,4 @@
-"""The keys of a batch's records, without a look at their values: what compaction reads."""
+"""Reads the keys of a batch's records without decoding their values, for compaction."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from barnabas.records.kernels.decoding import decode_keys
 
 
 class KeyColumns(NamedTuple):
-    """Per record, in order; `ends` are positions in the inflated data, the first record begins
-    at 0. `tombstones` are the indexes of the records whose value is null."""
+    """The fields that compaction needs, as lists with one item for each record.
+
+    `ends` has the position at which each record ends in the decompressed data. The first record
+    begins at 0. `tombstones` has only the indexes of the records whose value is null.
+    """
 
     keys: list[bytes | None]
     offset_deltas: list[int]
@@ -19,8 +22,9 @@ class KeyColumns(NamedTuple):
 
 
 def read_keys(data: bytes, count: int) -> KeyColumns:
-    """Decode exactly `count` records that fill `data` (inflated), else `CorruptRecord`.
+    """Decode the keys of exactly `count` records that fill the decompressed `data`.
 
-    Headers and the ends of values are not looked at. Lengths below 0 are null, as Kafka has it.
+    Raises `CorruptRecord` otherwise. Headers and the ends of values are not checked. Any negative
+    length means null, as in Kafka.
     """
     return KeyColumns(*decode_keys(data, count))

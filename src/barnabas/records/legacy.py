@@ -1,7 +1,10 @@
 """Reads message sets of magic 0 and 1, which old segments may still hold. Nothing writes them.
 
-Layout: offset 8, size 4, CRC-32 4, magic 1, attributes 1, timestamp 8 (magic 1), key, value with
-int32 lengths. A compressed message wraps a message set; its offset is that of the last one inside.
+A message has these fields, with their sizes in bytes: offset (8), size (4), CRC-32 (4), magic (1),
+attributes (1), timestamp (8, only in magic 1), and then key and value with int32 lengths.
+
+A compressed message is a wrapper whose value is a message set. The wrapper has the offset of the
+last message inside it.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ _LENGTH: Final = Struct(">i")
 
 
 class LegacyMessage(NamedTuple):
-    """One message as stored. `size` counts everything, `timestamp` is -1 in magic 0."""
+    """One message as stored. `size` includes all its fields, and `timestamp` is -1 in magic 0."""
 
     offset: int
     size: int
@@ -86,9 +89,9 @@ def message_crc_valid(buf: Buffer, pos: int, size: int) -> bool:
 
 
 def iter_messages(buf: Buffer) -> Iterator[tuple[int, LegacyMessage]]:
-    """Each whole message as (position, message); stops before one that `buf` cuts off.
+    """Yield (position, message) for each complete message. Stops before one that is cut off.
 
-    Raises `CorruptRecord` as `read_message`. CRCs are not checked.
+    Raises `CorruptRecord` as `read_message` does. CRCs are not checked.
     """
     pos = 0
     while len(buf) - pos >= _PREFIX.size:
@@ -101,9 +104,9 @@ def iter_messages(buf: Buffer) -> Iterator[tuple[int, LegacyMessage]]:
 
 
 def unwrap(message: LegacyMessage, *, limit: int) -> list[Record]:
-    """The records in `message`: itself, or those of the message set that it wraps.
+    """The records in `message`: the message itself, or those of the message set that it wraps.
 
-    `limit` bounds the inflated bytes. Raises `CorruptRecord`, `InflateLimit`.
+    `limit` bounds the decompressed bytes. Raises `CorruptRecord` or `InflateLimit`.
     """
     codec = message.codec
     if codec == Codec.NONE:
@@ -131,7 +134,11 @@ def unwrap(message: LegacyMessage, *, limit: int) -> list[Record]:
 
 
 def _base_offset(wrapper: LegacyMessage, last_inner: int) -> int:
-    """Offsets inside are absolute in magic 0; in magic 1 they lead up to the wrapper's."""
+    """The number to add to the offsets inside a wrapper.
+
+    In magic 0 they are absolute. In magic 1 they are relative, and the last one corresponds to the
+    wrapper's offset.
+    """
     if wrapper.magic == 0 or wrapper.offset == 0:
         return 0  # some librdkafka versions produced wrappers of magic 1 with offset 0
     if wrapper.offset < last_inner:

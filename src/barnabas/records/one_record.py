@@ -1,6 +1,7 @@
-"""Builds many single-record batches with the same key, encoding the constant part once.
+"""Builds many single-record batches with the same key, and encodes the constant part only once.
 
-The fast path of offset commits writes one for each. The bytes are those of `build_batch`.
+The fast path for offset commits writes one such batch for each commit. The result has the same
+bytes as `build_batch` would give.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _new: Final = tuple.__new__
 
 
 class OneRecord:
-    """Makes the batches of one key whose values have `value_size` bytes; no codec, no producer."""
+    """Builds batches for one key and values of `value_size` bytes, without codec or producer id."""
 
     __slots__ = ("_before", "_length", "size")
 
@@ -36,13 +37,15 @@ class OneRecord:
         body = b"\0\0\0" + encode_varint(len(key)) + key + encode_varint(value_size)
         self._before = encode_varint(len(body) + value_size + 1) + body
         self.size = HEADER_SIZE + len(self._before) + value_size + 1
-        """Bytes of a batch."""
+        """The size of each batch, in bytes."""
         self._length = self.size - LOG_OVERHEAD
 
     def batch(
         self, value: bytes, now_ms: int, base_offset: int, leader_epoch: int
     ) -> tuple[bytes, BatchHeader]:
-        """The batch that holds `value`, of this time (wall ms), at its place in the log."""
+        """Build the batch for `value`, with the timestamp `now_ms`. Returns its bytes and its
+        header.
+        """
         covered = (
             _COVERED.pack(0, 0, now_ms, now_ms, *_NO_PRODUCER, 1) + self._before + value + b"\0"
         )

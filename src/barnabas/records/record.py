@@ -1,4 +1,4 @@
-"""Single records of a batch. Only clients, tools, compaction and deep validation need them."""
+"""Decodes the single records of a batch, for clients, tools, compaction and full validation."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _MASK_64: Final = (1 << 64) - 1
 
 
 class Record(NamedTuple):
-    """One record: absolute offset, time in ms, and its content. `value` None is a tombstone."""
+    """One record, with its absolute offset and its time in ms. A `value` of None is a tombstone."""
 
     offset: int
     timestamp: int
@@ -48,7 +48,7 @@ class Record(NamedTuple):
 
 
 class Columns(NamedTuple):
-    """The records of a batch, field by field; deltas are to the header's base offset and time."""
+    """The records of a batch as one list for each field. Deltas are relative to the header's bases."""
 
     offset_deltas: list[int]
     timestamp_deltas: list[int]
@@ -58,11 +58,13 @@ class Columns(NamedTuple):
 
 
 def read_records(batch_buf: Buffer, pos: int = 0, *, limit: int) -> list[Record]:
-    """The records of the batch at `pos`, at most `limit` bytes of them when inflated.
+    """Decode the records of the batch at `pos`, which may have `limit` bytes when decompressed.
 
-    Raises `CorruptRecord` for damage of any kind, `InflateLimit` above the limit. The CRC is not
-    checked. A record costs some 300 bytes of memory beside its content, and takes at least 7 of
-    the limit.
+    Raises `CorruptRecord` for damage of any kind, and `InflateLimit` above the limit. The CRC is
+    not checked.
+
+    A decoded record needs about 300 bytes of memory in addition to its content, although it may
+    count as only 7 bytes against the limit.
     """
     header = read_header(batch_buf, pos)
     columns = read_columns(batch_buf, pos, header, limit=limit)
@@ -74,7 +76,7 @@ def read_records(batch_buf: Buffer, pos: int = 0, *, limit: int) -> list[Record]
 
 
 def record_times(header: BatchHeader, columns: Columns) -> list[int]:
-    """Timestamp of each record (ms): the append time, or base plus delta in 64 bits."""
+    """The timestamp of each record, in ms: the append time, or base plus delta, wrapped to 64 bits."""
     if header.log_append_time:
         return [header.max_timestamp] * len(columns.keys)
     base = header.base_timestamp
@@ -85,7 +87,7 @@ def record_times(header: BatchHeader, columns: Columns) -> list[int]:
 
 
 def as_int64(number: int) -> int:
-    """The number as Java's `long` holds it."""
+    """Wrap a number to a signed 64-bit value, like Java's `long`."""
     return (number - _MIN_INT64 & _MASK_64) + _MIN_INT64
 
 
@@ -95,9 +97,9 @@ def read_columns(buf: Buffer, pos: int, header: BatchHeader, *, limit: int) -> C
 
 
 def read_payload(buf: Buffer, pos: int, header: BatchHeader, *, limit: int) -> bytes:
-    """The records of the batch at `pos`, inflated to at most `limit` bytes and not looked at.
+    """The records of the batch at `pos`, decompressed to at most `limit` bytes but not decoded.
 
-    Raises `CorruptRecord`, `InflateLimit`.
+    Raises `CorruptRecord` or `InflateLimit`.
     """
     if header.magic != MAGIC:
         raise CorruptRecord(f"magic {header.magic}")
@@ -108,9 +110,9 @@ def read_payload(buf: Buffer, pos: int, header: BatchHeader, *, limit: int) -> b
 
 
 def decode_columns(data: bytes, count: int) -> Columns:
-    """Decode exactly `count` records that fill `data` (inflated), else `CorruptRecord`.
+    """Decode exactly `count` records that fill the decompressed `data`, or raise `CorruptRecord`.
 
-    Lengths of -1 and below are null, as Kafka reads them; record attributes are ignored.
+    Any negative length means null, as in Kafka. The attributes of a record are ignored.
     """
     cursor = Cursor(data, count)
     columns = Columns(*decode_next(cursor, count))
@@ -129,8 +131,11 @@ def iter_columns(data: bytes, count: int, at_once: int) -> Iterator[Columns]:
 
 
 def join(strings: list[bytes | None]) -> tuple[bytes, array[int], bytes | None]:
-    """The strings concatenated; their starts, then the final end; and a 1 for each null, or None
-    when there is none."""
+    """Pack byte strings into Arrow's layout.
+
+    Returns the concatenated bytes, the start of each string plus the end of the last one, and a
+    byte for each string that is 1 if it is null. The last result is None if no string is null.
+    """
     sure: list[bytes] = []
     places, end = [0], 0
     for string in strings:

@@ -1,8 +1,10 @@
 """The description of a log segment in an object store. Backups and tiered storage share it.
 
-The segment's object holds record batches exactly as a `.log` file does. The description is JSON with
-a version. It has a CRC-32C for each block of the object, because a batch's own CRC leaves out its
-offset, and so that a ranged read can be checked without the rest.
+The segment's object holds record batches exactly as a `.log` file does. The description is JSON
+with a version.
+
+The description has a CRC-32C for each block of the object, for two reasons. A batch's CRC does not
+cover its offset, and a ranged read has to be checked without reading the rest of the object.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ VERSION: Final = 1
 BLOCK_BYTES: Final = 1 << 20
 
 RangeReader = Callable[[str, int, int], bytes]
-"""`ObjectStore.get`: key, start and length."""
+"""The type of `ObjectStore.get`, which takes a key, a start and a length."""
 
 
 class DamagedObject(CorruptRecord):
@@ -28,7 +30,7 @@ class DamagedObject(CorruptRecord):
 
 
 class StoredObject(msgspec.Struct, frozen=True):
-    """An object's key, and what its content must be."""
+    """An object's key, with the size and checksums that its content must have."""
 
     key: str
     size: int
@@ -89,7 +91,7 @@ class ObjectDigest:
             self.size += len(piece)
 
     def finish(self, key: str) -> StoredObject:
-        """The description of all pieces so far."""
+        """Describe the content that was added so far, as the object `key`."""
         return StoredObject(key, self.size, self._block_bytes, tuple(self._checksums))
 
 
@@ -101,12 +103,16 @@ class EpochStart(NamedTuple):
 
 
 class StoredSegment(msgspec.Struct, frozen=True, kw_only=True):
-    """Whole batches of one partition, in the order of their offsets. Compaction may leave gaps."""
+    """A segment in an object store: complete batches of one partition, in the order of their
+    offsets.
+
+    Compaction may have left gaps between the offsets.
+    """
 
     version: int = VERSION
     topic: str
     topic_id: str
-    """In Kafka's base64. A topic that is created again has another id."""
+    """The topic's id, in Kafka's base64. A topic that is created again has another id."""
     partition: int
     base_offset: int
     next_offset: int

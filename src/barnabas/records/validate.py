@@ -1,10 +1,14 @@
 """What a leader checks before it appends a produced batch, in Kafka's order, with Kafka's codes.
 
-`kernels/checking.py` has the rules by which a batch passes as it is. This module says what is wrong
-with any other, or mends it. `check_produce` looks at the header alone and says when that is not
-enough; then `walk` decides, off the event loop if need be. Both are pure. The caller then
-appends `header.size` bytes (or the replacement), stamped with `set_append_time` on topics with
-`message.timestamp.type=LogAppendTime`, and with `assign`ed offset and epoch.
+`kernels/checking.py` has the rules by which a batch is accepted unchanged. For any other batch,
+this module reports what is wrong, or rebuilds the batch. There are two steps, and both are pure:
+
+1. `check_produce` checks the header, and says whether the records have to be read too.
+2. If so, `walk` checks the records one by one. The caller can run it off the event loop.
+
+The caller then appends `header.size` bytes, or the replacement. Before that it sets the offset and
+epoch (`assign`), and on topics with `message.timestamp.type=LogAppendTime` the timestamp
+(`set_append_time`).
 
 Sources: ProduceRequest.validateRecords, UnifiedLog.analyzeAndValidateRecords, LogValidator.
 """
@@ -45,7 +49,7 @@ from barnabas.wire.errors import ErrorCode
 from barnabas.wire.primitives import Buffer, read_uvarint
 
 MAX_RECORD_ERRORS: Final = 1000
-"""Errors listed for one batch. Kafka lists them all, a million if it must."""
+"""The most record errors that are listed for one batch. Kafka lists all of them, even a million."""
 
 _INVALID_RECORD: Final = int(ErrorCode.INVALID_RECORD)
 _INVALID_TIMESTAMP: Final = int(ErrorCode.INVALID_TIMESTAMP)
@@ -55,21 +59,25 @@ _LARGER_THAN_SEGMENT: Final = int(ErrorCode.RECORD_LIST_TOO_LARGE)
 
 
 class WalkResult(NamedTuple):
-    """What `walk` found. With `error_code` 0 append `replacement`, or the batch itself if None."""
+    """The result of `walk`.
+
+    If `error_code` is 0, the caller appends `replacement`, or the original batch if that is None.
+    """
 
     error_code: int
     message: str | None
     record_errors: list[tuple[int, str]]
-    """(index in the batch, why), as `recordErrors` of Produce v8+ has it."""
+    """(index in the batch, reason) for each invalid record, as in `recordErrors` of Produce v8+."""
     replacement: bytearray | None
 
 
 def check_produce(
     buf: Buffer, rules: ProduceRules, now_ms: int, version: int
 ) -> tuple[int, BatchHeader | None, bool]:
-    """(error code, header, whether `walk` must decide) of the records of one partition.
+    """Check the header of the batch that a Produce has for one partition.
 
-    `version` is that of the Produce request. The header is None only with an error.
+    Returns the error code, the header, and whether `walk` has to check the records. The header is
+    None only with an error. `version` is that of the Produce request.
     """
     size = len(buf)
     if size < HEADER_SIZE:
@@ -85,9 +93,10 @@ def check_produce(
 
 
 def odd_bytes(buf: Buffer) -> int:
-    """Error code for bytes that are not one whole batch of magic 2; 0 when only a tail is cut off.
+    """The error code for bytes that are not exactly one batch of magic 2.
 
-    Such a tail is ignored, as Kafka does: it trims what follows the last whole batch.
+    Returns 0 if they are one complete batch followed by the start of another. As in Kafka, those
+    trailing bytes are ignored.
     """
     with memoryview(buf) as view:
         size, code = _whole_batch(view, 0)
@@ -104,7 +113,7 @@ def odd_bytes(buf: Buffer) -> int:
 
 
 def _whole_batch(view: memoryview, pos: int) -> tuple[int, int]:
-    """(size of the batch at `pos` or 0 when it is cut off, error code)."""
+    """Return the size of the batch at `pos`, which is 0 if it is cut off, and an error code."""
     if len(view) - pos < LOG_OVERHEAD:
         return 0, 0
     length = int.from_bytes(view[pos + 8 : pos + LOG_OVERHEAD], "big", signed=True)
@@ -119,19 +128,23 @@ def _whole_batch(view: memoryview, pos: int) -> tuple[int, int]:
 
 
 def stays_as_it_is(data: bytes, header: BatchHeader, rules: ProduceRules, now_ms: int) -> bool:
-    """Whether `walk` would neither refuse nor change a batch with these records (inflated)."""
+    """Whether `walk` would accept a batch unchanged. `data` has its decompressed records."""
     return records_pass(HEADER.pack(*header), 0, data, 0, len(data), rules, now_ms)
 
 
 def walk(
     buf: Buffer, header: BatchHeader, rules: ProduceRules, now_ms: int, *, limit: int
 ) -> WalkResult:
-    """Check every record of a batch that `check_produce` let pass, and rebuild it if needed.
+    """Check every record of a batch that `check_produce` accepted, and rebuild it if needed.
 
-    It is rebuilt for another codec, for inner offsets that do not run from 0 (old clients), and
-    when the header's largest timestamp or its time type is not what the topic wants. Inflating
-    beyond `limit` bytes is MESSAGE_TOO_LARGE (10), damage is INVALID_RECORD (87). Memory: twice what
-    it inflates to.
+    A batch is rebuilt in these cases:
+
+    * The topic requires another codec.
+    * Its offset deltas do not count up from 0, as with old clients.
+    * Its header has the wrong largest timestamp, or the wrong timestamp type.
+
+    Decompressing to more than `limit` bytes gives MESSAGE_TOO_LARGE (10), and damage gives
+    INVALID_RECORD (87). The call needs twice the decompressed size in memory.
     """
     try:
         with memoryview(buf) as view, view[HEADER_SIZE : header.size] as payload:
@@ -176,7 +189,7 @@ class _Found:
 
 
 def _look(header: BatchHeader, rules: ProduceRules, now_ms: int, data: bytes) -> _Found:
-    """Look at one record after the other, in constant memory."""
+    """Check each record's key and timestamp, and summarise the batch. Uses constant memory."""
     found = _Found()
     cursor = Cursor(data, header.records_count)
     base, same_time = header.base_timestamp, header.log_append_time
@@ -198,7 +211,7 @@ def _look(header: BatchHeader, rules: ProduceRules, now_ms: int, data: bytes) ->
 
 
 def _refusal(found: _Found) -> WalkResult:
-    """One bad record refuses the batch."""
+    """The result for a batch with invalid records. A single one refuses the whole batch."""
     if found.bad_time:
         message = "One or more records have been rejected due to invalid timestamp"
         return WalkResult(_INVALID_TIMESTAMP, message, found.errors, None)
@@ -230,7 +243,7 @@ def _replace(
         and latest == header.max_timestamp
     ):
         return WalkResult(0, None, [], None)
-    # Append time is for the caller to set; a producer's own claim of it is not kept.
+    # Only the broker may set LogAppendTime, so clear that flag if the producer has set it.
     attributes = header.attributes & KNOWN_ATTRIBUTES & ~APPEND_TIME_BIT
     changed = header._replace(attributes=attributes, max_timestamp=latest)
     if codec == header.codec and in_order:

@@ -1,6 +1,7 @@
 """`Broker`: builds the services of a node and offers them to the handlers.
 
-Only handlers and `node.py` take it. A service takes the `NodeContext` and the other services it uses.
+Only the handlers and `node.py` receive the `Broker`. A service receives the `NodeContext`, and the
+other services that it uses.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ TOO_MANY_CONFIGS = "a DescribeConfigs is refused in part: ask for fewer resource
 
 
 class NodeAddress(NamedTuple):
-    """A node as clients of one listener reach it."""
+    """The address at which clients of one listener reach a node."""
 
     id: int
     host: str
@@ -68,7 +69,7 @@ class NodeAddress(NamedTuple):
 class Broker:
     """The services behind the handlers of one node."""
 
-    #: Says whether the node runs on a copy, and has its rollbacks.
+    #: Returns whether the node runs on a copy of another node's files, and its recorded rollbacks.
     owned: Callable[[], Owned] = Owned
 
     def __init__(
@@ -88,7 +89,7 @@ class Broker:
         self.executor, self.loop_cpu_ns = node.executor, ports.machine.loop_cpu_ns
         self.scheduler, self.call_soon, self.slices = scheduler, scheduler.soon, node.slices
         self.metadata, self.submit, self.settings = metadata, node.submit, settings
-        #: For requests that are held back because their clients asked for it.
+        #: The timer for long polls. Unlike the node's clock, it ignores the jumps of a test clock.
         self.wait_for_peer = ports.network.call_later
         self._wildcards = {e.name for e in config.advertised_broker_listeners if e.everywhere}
 
@@ -97,7 +98,7 @@ class Broker:
         self.quotas = quotas
         self.cpu_throttle = CpuThrottle(ports.clock)
         queued = config.get_int("queued.max.request.bytes")
-        #: What the connections of each traffic class may hold together, and the clients' share.
+        #: The memory budget of each traffic class. `memory` is the budget for clients.
         self.budgets = budgets(queued if queued > 0 else RECEIVE_BYTES, ports.machine.resize)
         self.memory = self.budgets[CLIENT]
         self.response_limiter = ResponseLimiters(node, self.allowed, self.budgets).of
@@ -105,7 +106,7 @@ class Broker:
 
         self.partitions, self.writer = replica_manager.partitions, replica_manager.writer
         self.topic_counters, self.has_files = replica_manager.counters, replica_manager.has_files
-        #: Called when a read meets a failing device or damage.
+        #: `storage_failed` is called when a read finds a failing device or damaged data.
         self.storage_failed, self.shortages = on_storage_failure, replica_manager.logs.shortages
         self.appending = Appending(node, self.cpu_throttle)
         self.refused_batches = self.appending.refused_batches
@@ -177,11 +178,11 @@ class Broker:
         request: Request | None = None,
         inner: Coroutine[Any, Any, Any] | None = None,
     ) -> None:
-        """Run `work` as a task; its failure is logged, and it ends with the node.
+        """Run `work` in a task that is cancelled when the node stops. A failure is logged.
 
-        Where `work` answers `request`, a failure closes the connection: otherwise that request and
-        all later ones would wait for ever. `inner` is a coroutine that `work` awaits; it is closed
-        even if the task is cancelled before its first step.
+        If `work` responds to `request`, a failure also closes the connection. Otherwise that
+        request and all later ones would wait for ever. `inner` is a coroutine that `work` awaits.
+        It is closed even if the task is cancelled before its first step.
         """
         if request is None:
             task = self.context.start_task(work, CLIENT, None)
@@ -211,10 +212,10 @@ class Broker:
     # -- metadata --------------------------------------------------------------------------------
 
     def nodes(self, client: Connection, *, include_fenced: bool = False) -> list[NodeAddress]:
-        """Brokers that clients of a listener can reach.
+        """The brokers that have the same listener as `client`, with their addresses.
 
-        A listener on every address of the machine, with nothing advertised, is reported as the address
-        that the client itself has reached.
+        If this node's listener is bound to all addresses and advertises none, this node is reported
+        with the address that the client connected to.
         """
         listener = client.listener_name
         found = []
@@ -228,10 +229,11 @@ class Broker:
         return found
 
     def nodes_to_list(self, client: Connection) -> list[NodeAddress]:
-        """The brokers of a Metadata response, which are never none.
+        """The brokers for a Metadata response. The list is never empty.
 
-        A client replaces its addresses by these. librdkafka never connects again after an empty list. So
-        when all brokers are fenced, as in a stop of the cluster, they are all listed.
+        A client replaces its known addresses with these, and librdkafka never connects again after
+        an empty list. So if all brokers are fenced, as during a stop of the cluster, they are all
+        listed.
         """
         found = self.nodes(client) or self.nodes(client, include_fenced=True)
         return found or [NodeAddress(self.node_id, *client.local, None, True)]
@@ -246,9 +248,10 @@ class Broker:
         ]
 
     def controller_for_clients(self) -> int:
-        """The broker that clients should send administrative requests to; -1 without a live one.
+        """The broker that clients should send administrative requests to, or -1 if none is live.
 
-        Any broker forwards them; the one beside the active controller need not.
+        Any broker can forward these requests. The broker in the active controller's process is
+        preferred, because it does not have to.
         """
         brokers = self.image.cluster.brokers
         for node_id in (self.metadata.controller.node_id, self.node_id):
@@ -272,7 +275,7 @@ class Broker:
             )
         except KafkaError as error:
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, error.message) from error
-        if response.error_code:  # producers try again
+        if response.error_code:  # return an error that producers retry
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         return response.producer_id_start, response.producer_id_len
 
@@ -280,7 +283,7 @@ class Broker:
 
     @property
     def log_directories(self) -> Sequence[LogDirectory]:
-        """Those of `log.dirs`, in their order, offline ones included."""
+        """The directories of `log.dirs`, in their order, including offline ones."""
         return self._replica_manager.log_directories
 
     async def keep_log_starts(self, timeout_ms: int) -> bool:
@@ -291,7 +294,8 @@ class Broker:
             if not kept.done():
                 kept.set_result(in_time)
 
-        # As with acknowledgements, a time-out is only looked for every so often: zero is no refusal.
+        # As for acknowledgements, wait for at least one sweep interval, so that a timeout of 0 does
+        # not fail immediately.
         patience = max(timeout_ms, SWEEP_INTERVAL_MS)
         timer = self.clock.call_later(patience, lambda: end(False))
         self._replica_manager.keep_log_starts(lambda: end(True))

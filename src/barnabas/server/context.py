@@ -1,7 +1,7 @@
 """`NodeContext`: the identity, clocks, configuration, metadata and tasks of one node.
 
-It holds no service, so every service can take it. A service that needs another one takes that as a
-separate argument.
+It holds no service, so every service can depend on it. A service that needs another service
+receives it as a separate argument.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class NodeContext:
         self._config = config
         self.node_id = config().node_id
         self.cluster_id = cluster_id
-        #: The epoch of this process' registration as a broker; -1 before, and without that role.
+        #: The epoch of this process's registration as a broker. It is -1 before the registration,
+        #: and on a node that is not a broker.
         self.broker_epoch = -1
         #: Whether this node was the only voter when it started.
         self.sole_voter = metadata.active
@@ -53,10 +54,12 @@ class NodeContext:
         self.executor = ports.executor
         self.clock = ports.clock
         self.started_ms = ports.clock.monotonic_ms()
-        #: The wall clock as checked against jumps and other nodes: for what is stored or deleted.
+        #: The wall clock, checked for jumps and against other nodes. Use it for stored timestamps
+        #: and for deletion by time.
         self.checked_clock = checked_clock
         self.slowness = slowness or Slowness(ports.clock)
-        #: Monotonic milliseconds at the next sweep. Time-outs counted from it are never early.
+        #: The monotonic time, in ms, of the node's next periodic check for timeouts
+        #: (`Node._sweep`). A timeout that is counted from this time never fires early.
         self.coarse_ms = 0
         self.metadata = metadata
         #: Fired whenever `image` has changed.
@@ -64,7 +67,8 @@ class NodeContext:
         metadata.subscribe(lambda *_: self.published.fire())
         #: Serializes large metadata changes, so that a small change waits for at most one of them.
         self.large_change = asyncio.Lock()
-        #: Takes a way to submit and a decision. The controller role sets `Handover.submit`.
+        #: A hook around `submit`, called with the submit function and the decision. The controller
+        #: role sets it to `Handover.submit`.
         self.around_submit: Callable[..., Awaitable[Any]] = lambda submit, decide: submit(decide)
         self.scheduler = scheduler
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.relax_gc)
@@ -88,9 +92,11 @@ class NodeContext:
         return self.sole_voter and {*cluster.brokers, *cluster.controllers} <= {self.node_id}
 
     async def submit(self, decide: Callable[[MetadataImage], Deciding[T]]) -> T:
-        """Decide as the active controller; returns the reply once the records are committed.
+        """Run `decide` on the active controller, and return its reply once its records are
+        committed.
 
-        Raises `KafkaError`, NOT_CONTROLLER on any other node: those use the `ControllerChannel`.
+        Raises `KafkaError`. On any other node the error is NOT_CONTROLLER, so such nodes use the
+        `ControllerChannel` instead.
         """
         submit = partial(self.metadata.submit, pace=self.slices.run)
         reply: T = await self.around_submit(submit, decide)
@@ -106,7 +112,9 @@ class NodeContext:
         traffic_class: int,
         on_failure: Callable[[str], None] | None,
     ) -> asyncio.Task[None]:
-        """`spawn` at the priority of a traffic class. `on_failure` is called with a reason."""
+        """Like `spawn`, at the priority of a traffic class. If the task fails, `on_failure` is
+        called.
+        """
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = on_failure
         if traffic_class != CLIENT:
@@ -118,7 +126,8 @@ class NodeContext:
         on_failure = self._tasks.pop(task, None)
         self.slices.priorities.pop(task, None)
         if not task.cancelled() and task.exception() is not None:
-            if resource := lacking(error := task.exception()):  # an import needs a descriptor too
+            # Even an import can lack a descriptor.
+            if resource := lacking(error := task.exception()):
                 log.error("a task has failed because the node is out of %s: %r", resource, error)
             else:
                 log.error("a bug of ours: a task failed", exc_info=error)

@@ -27,17 +27,18 @@ if TYPE_CHECKING:
 
 Response = TypeVar("Response", bound=Message)
 
-#: Shorter than a client's: a node that is back must be found within a fraction of a failover.
+#: The first and the longest reconnect backoff. They are shorter than a client's, because a node
+#: that has come back must be noticed in a fraction of the failover time.
 RECONNECT_MS: Final = 20
 RECONNECT_MAX_MS: Final = 250
-#: The other node logs each login that it refuses.
+#: The longest backoff after a refused login. It is long because the other node logs each refusal.
 REFUSED_LOGIN_MAX_MS: Final = 5_000
 PROBE_INTERVAL_MS: Final = 25
 PROBE_TIMEOUT_S: Final = 1.0
 
 
 class Refused(CannotConnect):
-    """The host is up, and nothing listens on the port."""
+    """The host is up, but nothing listens on the port."""
 
 
 class Connector:
@@ -45,10 +46,11 @@ class Connector:
 
     def __init__(self, ports: Ports, config: BrokerConfig) -> None:
         self.ports = ports
-        #: Replaced when the node's configuration changes; it counts for new connections.
+        #: Replaced when the node's configuration changes. The change applies to new connections.
         self.config = config
         self.failures = LinkFailures(ports.clock)
-        #: The stores that listeners have checked. Their files may hold ones that were refused.
+        #: The TLS contexts for key and trust stores that a listener has validated. They are used
+        #: instead of the stores' files, which may since have been replaced with invalid ones.
         self.accepted: dict[TlsSettings, SSLContext] = {}
         self._retry_log = RetryLog()
 
@@ -82,7 +84,8 @@ class Connector:
         security = node_security(config, listener)
         if security.tls in self.accepted:
             security = replace(security, tls_context=self.accepted[security.tls])
-        # A leader may send whatever it has accepted, and its limits are not this node's.
+        # Responses have no size limit. A leader may send any batch that it has accepted, and its
+        # limits can differ from this node's.
         client_id = f"broker-{config.node_id}-{purpose}"
         return ClientConfig(client_id=client_id, security=security, max_response_bytes=MAX_INT32)
 
@@ -98,9 +101,11 @@ class Connector:
         return True
 
     async def refuses(self, host: str, port: int, within_ms: int = 200) -> bool:
-        """Whether the port refuses a connection within `within_ms`: its process is gone.
+        """Whether the port refuses a connection within `within_ms`, which shows that its process is
+        gone.
 
-        The port of a process that was just killed may accept a little longer.
+        The probe is repeated, because the port of a process that was just killed may accept
+        connections a little longer.
         """
         clock = self.ports.clock
         until_ms = clock.monotonic_ms() + within_ms
@@ -112,9 +117,10 @@ class Connector:
 
 
 class Peer:
-    """One connection to one listener of another node, opened again with back-off after it is lost.
+    """One connection to a listener of another node. It reconnects with backoff after it is lost.
 
-    Responses come in the order of the requests, so requests that may wait need a peer of their own.
+    Responses arrive in the order of the requests, so a request that may wait for long needs a
+    separate `Peer`.
     """
 
     def __init__(
@@ -131,7 +137,7 @@ class Peer:
         self._closed = False
 
     async def connect(self) -> Connection:
-        """The open connection, after one attempt if there is none. Raises `ClientError`."""
+        """Return the open connection, or make one attempt to open it. Raises `ClientError`."""
         async with self._connecting:
             if not self._closed and (self._connection is None or self._connection.closed):
                 self._connection = await self._open()
@@ -164,7 +170,8 @@ class Peer:
         timeout_ms: int | None = None,
         version: int | None = None,
     ) -> Response:
-        """Send once and wait; `timeout_ms` does not include connecting.
+        """Send a request without retries, and return its response. `timeout_ms` excludes
+        connecting.
 
         Raises `ClientError` (`CannotConnect`, `ConnectionLost`, `RequestTimedOut`) and
         `UnsupportedVersion`.
@@ -175,7 +182,7 @@ class Peer:
         return await connection.request(request, response, timeout_ms=timeout_ms, version=version)
 
     def close(self) -> None:
-        """Close for good; outstanding requests fail."""
+        """Close the connection permanently. Requests in flight fail."""
         self._closed = True
         if self._connection is not None:
             self._connection.close()

@@ -1,4 +1,37 @@
-"""A node: a broker, a controller or both in one process, from its directories to its listeners."""
+"""`Node`: starts and stops a broker, a controller, or both in one process.
+
+`stage` moves from STARTING through RUNNING to STOPPING. `start` takes these steps:
+
+1. Open the metrics port, so that health checks work during a long start. In ZooKeeper mode, look up
+   the cluster's id.
+2. Lock the directories, measure their free space, and check whether they are a copy of another
+   node's (`storage/ownership.py`).
+3. Load the log directories, start the metadata store, and build the services (`Broker`).
+4. Open the controller's listeners, because the voters need each other to elect a leader. Start the
+   periodic check for timeouts (`_sweep`).
+5. Wait until the metadata has caught up, and load the ACLs.
+6. On a broker (`_start_broker`):
+    - Check the log directories, and that the metadata has not gone back in time.
+    - Open the listeners, so that their ports are known. Clients can connect, but have to wait.
+    - Register with the controller, and make the partitions on disk match the metadata.
+    - Start replication, and wait to be unfenced.
+    - Serve clients, and start retention, the coordinators and compaction.
+7. Register the controller role. A sole voter does this before step 6.
+
+`stop` takes these steps, and skips the parts that were never started:
+
+1. Hand over the leadership of partitions, and then of the quorum. This comes first because it needs
+   the listeners and the metadata store.
+2. Close the listeners, so that no more requests arrive.
+3. Stop the services and cancel their tasks, so that nothing is appended any more.
+4. Stop the metadata store.
+5. Stop the cleaner, sync and checkpoint all logs, and mark each healthy directory as cleanly
+   stopped. The next start has to check the logs of any directory without that mark.
+6. Unlock the directories, and close the metrics port.
+
+A fatal error, such as the loss of the metadata directory, completes the future `failed`, and aborts
+a start that is in progress. The node does not stop by itself: its owner has to call `stop`.
+"""
 
 from __future__ import annotations
 
@@ -76,16 +109,26 @@ OFFLINE: Final = (
     "log directory %s is offline: %s. Its partitions answer KAFKA_STORAGE_ERROR; nothing "
     "acknowledged is lost. Repair or replace the disk, then restart the node."
 )
-#: A stop waits so long for a missing resource. Then it is not a clean one.
+#: How long a stop waits for a missing resource, such as disk space, before it gives up on being
+#: clean.
 STOP_PATIENCE_MS: Final = 5_000
 
 
 class Node:
-    """One node; a process can run several. `hostname` is advertised for a listener that is bound to
-    all addresses. `max_open_files` limits open log files, and `max_connections` limits client
-    connections regardless of the configs. `max_file_bytes` and `max_memory_bytes` are the limits
-    of the process, if it has any. `cluster_id` is used to format empty directories.
-    `object_store` takes the place of the store at `barnabas.remote.url`."""
+    """One node. A process can run several.
+
+    Args:
+        config: The node's configuration.
+        ports: The node's clock, disk, network and executor, real or simulated.
+        authorizer: Replaces the authoriser that the configuration names.
+        hostname: Advertised for a listener that is bound to all addresses.
+        max_open_files: The limit on open log files.
+        max_connections: A limit on client connections that applies regardless of the configs.
+        cluster_id: Used to format empty directories.
+        object_store: Replaces the store at `barnabas.remote.url`.
+        max_file_bytes: The process's limit on the size of a file, if it has one.
+        max_memory_bytes: The process's limit on memory, if it has one.
+    """
 
     def __init__(
         self,
@@ -109,9 +152,9 @@ class Node:
         )
         self._max_file_bytes = max_file_bytes
         self._memory_bytes = max_memory_bytes or MAX_LONG
-        #: A job of the start may still be reading or restoring files.
+        #: Whether a job from `start` may still be reading or restoring files on the executor.
         self._loading = False
-        #: After `stop`: why it was not a clean one.
+        #: After `stop`: the directories that were not stopped cleanly, with the reasons.
         self.not_clean: list[str] = []
         self._authorizer = authorizer or make_authorizer(config)
         self._hostname = hostname
@@ -140,7 +183,8 @@ class Node:
         self.stage = Stage.STARTING
         self.watch = LoopWatch(ports.clock.monotonic_ns, ports.machine.loop_cpu_ns)
         self._slowness = Slowness(ports.clock)
-        #: Set to the reason when the node cannot continue, as when its metadata directory fails.
+        #: Completes with the reason when the node cannot continue, as when its metadata directory
+        #: fails.
         self.failed: asyncio.Future[str] | None = None
 
     @property
@@ -150,8 +194,7 @@ class Node:
 
     @property
     def address(self) -> tuple[str, int]:
-        """The address of the first broker listener, or on a pure controller, of its first
-        listener."""
+        """The address of the first broker listener, or of the first listener if this is no broker."""
         for context in self.listeners:
             if context.socket and context.controller != ("broker" in self.config.process_roles):
                 return context.socket.address
@@ -164,7 +207,8 @@ class Node:
             raise RuntimeError("the node is not started")
         return self._broker
 
-    # Read by the monitor, which starts before the first file is read.
+    # The properties below also work during the start, because the monitor reads them before any
+    # file is loaded.
 
     @property
     def serves(self) -> bool:
@@ -173,7 +217,7 @@ class Node:
 
     @property
     def waits_for_others(self) -> bool:
-        """Whether its start has reached the steps that depend on other nodes, or lacks a resource."""
+        """Whether the start may wait indefinitely, for other nodes or for a missing resource."""
         broker = self._broker
         starting = self.stage is Stage.STARTING
         if starting and self._shortages.awaited:
@@ -193,12 +237,12 @@ class Node:
 
     @property
     def metadata(self) -> MetadataStore | None:
-        """The metadata log, once it is read."""
+        """The metadata store, or None until it has been started."""
         return self._metadata if self._broker is not None else None
 
     @property
     def manager(self) -> LogManager | None:
-        """The logs."""
+        """The manager of the logs, or None until it has been created."""
         return self._manager if self._maintenance is not None else None
 
     @property
@@ -213,7 +257,7 @@ class Node:
 
     @property
     def broker_epoch(self) -> int:
-        """Epoch of this process' registration, -1 before."""
+        """The epoch of this process's registration as a broker, or -1 before it has registered."""
         return self._broker.context.broker_epoch if self._broker is not None else -1
 
     # -- start -----------------------------------------------------------------------------------
@@ -221,9 +265,10 @@ class Node:
     async def start(self) -> None:
         """Load the files and open the listeners. A broker also waits until it is unfenced.
 
-        Waits for as long as the cluster has no active controller, and may be cancelled; `stop` must
-        follow in any case. Raises `BadDirectory`, `BlockingIOError` (another process uses a
-        directory), `KafkaError`, `OSError`, `CannotListen` among others.
+        This waits for as long as the cluster has no active controller, and may be cancelled. Call
+        `stop` afterwards, even if the start has failed. Raises `BadDirectory`, `BlockingIOError`
+        (another process uses a directory), `KafkaError`, `OSError` and `CannotListen`, among
+        others.
         """
         failed = self.failed = asyncio.get_running_loop().create_future()
         try:
@@ -289,7 +334,8 @@ class Node:
         if "broker" in roles:
             await self._start_broker(listeners, lifecycle)
         if "controller" in roles:
-            # Not earlier: a second process with this node.id must not replace the first one's entry.
+            # Register only after the broker has. Otherwise a second process with this node.id could
+            # replace the first one's entry.
             await lifecycle.register_controller(controllers)
 
     async def _find_cluster(self) -> None:
@@ -302,7 +348,7 @@ class Node:
         self._wanted_cluster_id = await mode.cluster_id(wanted)
 
     async def _open_store(self) -> Broker:
-        """Load the logs' directories, open the metadata store, and make the services over both."""
+        """Load the log directories, open the metadata store, and build the services that use them."""
         ports, config, home = self._ports, self.config, self._opened.metadata
         scheduler = Scheduler(ports.clock, asyncio.get_running_loop().call_soon)
         manager = self._make_manager(scheduler)
@@ -317,7 +363,8 @@ class Node:
             recall_last_run(manager.checked_clock, manager.live)
             return [] if self._metadata or home.offline else bootstrap_of(home)
 
-        bootstrap = await ports.executor.run(recall)  # only a job can wait for a descriptor
+        # On the executor, it can wait for a descriptor.
+        bootstrap = await ports.executor.run(recall)
         if home.offline is not None:
             raise home.offline
         assert home.meta is not None
@@ -364,7 +411,10 @@ class Node:
         return self._broker
 
     def _fit_limits(self, broker: Broker) -> None:
-        """Shrink the largest buffers and files. A process that passes its memory limit is killed."""
+        """Fit the largest buffers and files to the process's limits.
+
+        A process that exceeds its memory limit is killed.
+        """
         writer, sixteenth = broker.writer, self._memory_bytes // 16
         broker.memory.parked_limit = min(broker.memory.parked_limit, 2 * sixteenth)
         writer.waiting_max = min(writer.waiting_max, sixteenth)
@@ -377,14 +427,17 @@ class Node:
                 )
 
     def _note_copies(self) -> None:
-        """Blocks."""
+        """Mark the log directories whose files may have been restored from a copy. Blocks."""
         for home in self._opened.logs:
             home.copied = self._ownership.owned.put_back or (
                 home.offline is None and is_put_back(home)
             )
 
     async def _start_broker(self, listeners: SocketServer, lifecycle: Lifecycle) -> None:
-        """The metadata has caught up: register, make the logs match it, and ask to be unfenced."""
+        """Register the broker, make its logs match the metadata, get unfenced, and start serving.
+
+        The metadata must have caught up.
+        """
         broker, manager, replica_manager = self.broker, self._manager, self._replica_manager
         placements = DirectoryAssignments(
             broker.node_id, manager, lambda: broker.image, lifecycle.report_placements
@@ -437,7 +490,11 @@ class Node:
         self._start_background_work(manager, broker.metadata)
 
     async def _departure(self, guard: MetadataGuard) -> PutBack | None:
-        """Begin a new history if the metadata was rolled back, or the files may have been."""
+        """Record a rollback, if the metadata was restored or the files may be an old copy.
+
+        The cluster's history then departs from the one that clients have seen (`wire/lineage.py`).
+        Returns the report for the broker's registration, or None if there was no rollback.
+        """
         ownership = self._ownership
         copied = any(home.copied for home in self._opened.logs)
         if not (copied or (guard.floors and guard.floors.restored)):
@@ -448,7 +505,11 @@ class Node:
         return PutBack(departure.noticed_ms - departure.time_ms, seen)
 
     async def _outlast_originals(self, copied_at: int) -> None:
-        """A copy's metadata has the addresses of the original brokers until their sessions end."""
+        """On a copy of a cluster, wait until the original brokers are fenced or have registered
+        again.
+
+        Until their sessions end, the copied metadata still has their addresses.
+        """
         node = self.broker.context
         await node.published.until(
             lambda: all(
@@ -474,7 +535,7 @@ class Node:
         guard.floors = await broker.tiers.marks.floors(guard.floors, guard.former)
 
     async def open_extra_listener(self, name: str, handlers: Broker) -> ListenerContext:
-        """See `SocketServer.open_extra`. The node must be running."""
+        """Open an extra listener that `handlers` serves (`SocketServer.open_extra`), once running."""
         assert self._listeners is not None
         return await self._listeners.open_extra(name, partial(build_table, handlers))
 
@@ -527,7 +588,9 @@ class Node:
             self.monitor_address = await self._monitor.listen(*address)
 
     async def _check_directories(self, placements: DirectoryAssignments) -> None:
-        """Directories that are new, missing or failed. Raises `BadDirectory` when none is left."""
+        """Format new log directories, and log offline ones. Raises `BadDirectory` if none is
+        usable.
+        """
         opened, ports, node_id = self._opened, self._ports, self.config.node_id
         await placements.format_new(
             lambda home: format_directory(
@@ -613,6 +676,7 @@ class Node:
             self._broker.spawn(placements.report())
 
     def _sweep(self) -> None:
+        """Run the periodic checks: expire timed-out requests, and close idle connections."""
         broker = self.broker
         self._slowness.note(self.watch.swept(SWEEP_INTERVAL_MS) - USUAL_LAG_MS)
         now_ms = self._ports.clock.monotonic_ms()
@@ -623,13 +687,13 @@ class Node:
         idle_ms = self.config.get_int("connections.max.idle.ms")
         idle_ticks = max(1, idle_ms // SWEEP_INTERVAL_MS) if idle_ms >= 0 else -1
         broker.quotas.sweep()
-        broker.checked_clock.read()  # notices a jump
+        broker.checked_clock.read()  # reading the clock detects a jump
         if self._listeners is not None:
             self._listeners.sweep(idle_ticks)
         self._sweeper = self._ports.clock.call_later(SWEEP_INTERVAL_MS, self._sweep)
 
     def _read_failed(self, hosted: HostedPartition, failure: Exception) -> None:
-        if not hosted.gone:  # else deleted meanwhile, or its directory's failure is already logged
+        if not hosted.gone:  # otherwise it was deleted, or its directory has already failed
             self._manager.read_failed(hosted.log, failure)
 
     def _ran_out(self, shortage: Shortage) -> None:
@@ -659,7 +723,8 @@ class Node:
             and self._zookeeper is None
             and isinstance(error, OSError | StorageError)
         ):
-            # Its mark of a clean stop would speak for the metadata log too.
+            # Leave no clean-stop marker in this directory. The marker would also vouch for the
+            # metadata log.
             self._maintenance.spoiled[home.path] = str(error)
 
     def _fail(self, reason: str) -> None:
@@ -672,9 +737,9 @@ class Node:
     # -- stop ------------------------------------------------------------------------------------
 
     async def stop(self, *, hand_over: bool = True) -> None:
-        """The clean stop: hand over partitions and the quorum's lead, close, make everything durable.
+        """Stop cleanly: hand over leadership, close the listeners, and sync all logs.
 
-        Without `hand_over` it waits for no other node; use that to stop a whole cluster.
+        Without `hand_over`, the node waits for no other node. Use that to stop a whole cluster.
         """
         if self._stopping:
             return
@@ -720,7 +785,7 @@ class Node:
         if self._metadata is not None:
             await self._stop_metadata(self._metadata)
         if self._maintenance is not None and self._directories is not None:
-            if not self._loading:  # else the files stay as they are, as after a crash
+            if not self._loading:  # otherwise leave the files as they are, as in a crash
                 await self._replica_manager.stop()
                 await self._close_logs(self._maintenance)
             self._directories.unlock()

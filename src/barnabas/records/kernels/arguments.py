@@ -1,4 +1,4 @@
-"""Checks the keys, values and headers that a caller gives to `send`, and copies what could change."""
+"""Checks the keys, values and headers that are passed to `send`, and copies mutable ones."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ def as_bytes(name: str, value: object) -> bytes | None:
 
 
 def as_headers(headers: Any) -> Headers:
-    """Headers as they are kept: the same object if it can't change, so that `send` recognises it.
+    """Convert headers to a tuple of (name, value) pairs.
 
-    Raises `TypeError`, `ValueError` for a name that has no UTF-8.
+    Headers that are already immutable are returned as the same object, so that `send` can recognise
+    them when they are passed again. Raises `TypeError`, or `ValueError` for a name that cannot be
+    encoded as UTF-8.
     """
     found: list[tuple[str, bytes | None]] = []
     immutable = type(headers) is tuple
@@ -39,7 +41,7 @@ def as_headers(headers: Any) -> Headers:
 
 
 def header_pairs(headers: Any) -> Any:
-    """The pairs of headers that are given as pairs or as a mapping."""
-    if isinstance(headers, (tuple, list)):  # to ask for a `Mapping` takes longer
+    """The (name, value) pairs of headers, which may be given as pairs or as a mapping."""
+    if isinstance(headers, (tuple, list)):  # faster than the check for `Mapping` below
         return headers
     return headers.items() if isinstance(headers, Mapping) else headers

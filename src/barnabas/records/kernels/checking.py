@@ -1,7 +1,8 @@
-"""Whether a leader takes a produced batch as it is, in Kafka's order of checks and with its codes.
+"""Decides whether a leader can append a produced batch unchanged.
 
-A batch is given as the place of its header in some bytes, usually a whole request, so that nothing is
-copied. `records/validate.py` decides about a batch that neither passes nor is refused here.
+The checks run in Kafka's order, and return Kafka's error codes. A batch is passed as the position
+of its header in a buffer, usually the whole request, so that nothing is copied. If a batch is
+neither accepted nor refused here, `records/validate.py` decides about it.
 """
 
 from __future__ import annotations
@@ -39,21 +40,22 @@ KEEP_CODEC: Final = -1
 FIRST_ZSTD_PRODUCE_VERSION: Final = 7
 _crc32c: Final = crc32c
 
-# What a check returns, besides an error code.
+# The results of a check that are not error codes.
 PASSES: Final = 0
 MUST_WALK: Final = -1
-"""The header is in order, but the records decide."""
+"""The header is valid, but the records have to be examined one by one ("walked")."""
 ODD_BYTES: Final = -2
 """The bytes are not exactly one batch of magic 2."""
 
 
 @final
 class ProduceRules:
-    """What a topic's configs mean for a produced batch; made once per change of configs.
+    """The rules for a topic's produced batches. They are derived again when its configs change.
 
-    `codec` is `compression.type` as a number or `KEEP_CODEC`, `level` that of the codec;
-    `full` is the setting `validation=full`, Kafka's rule for every record of every batch;
-    `max_record_bytes` limits each record of a compressed batch.
+    * `codec` is `compression.type` as a number, or `KEEP_CODEC`. `level` is that codec's level.
+    * `full` is the setting `validation=full`, which checks every record of every batch, as Kafka
+      does.
+    * `max_record_bytes` limits each record of a compressed batch.
     """
 
     __slots__ = (
@@ -100,15 +102,20 @@ class ProduceRules:
 def check_header(
     data: bytes, at: int, size: int, covered: Buffer, rules: ProduceRules, now_ms: int, version: int
 ) -> int:
-    """Judge the `size` bytes of a partition by the header at `at`, and by the bytes that its CRC has
-    `covered`. `version` is that of the Produce request.
+    """Check a batch by its header and CRC, without reading its records.
 
-    Header and records can disagree despite a valid CRC. This check trusts the count, the largest
-    timestamp, and that inner offsets run from 0. For an honest `max_timestamp` the bound after now is
-    Kafka's rule exactly: some record breaks it if and only if the largest does. A header that claims
-    less than its records hold slips through; one that claims more is walked, and so is one that
-    claims less than its own first timestamp: older sarama leaves it at -1, and retention and the
-    search by time go by it.
+    The batch has `size` bytes, and its header is at `at` in `data`. `covered` is the part that its
+    CRC covers, and `version` is that of the Produce request. Returns `PASSES`, `MUST_WALK`,
+    `ODD_BYTES` or an error code.
+
+    A header can disagree with its records despite a valid CRC. This check trusts the record count
+    and the largest timestamp, and assumes that the offset deltas count up from 0. If
+    `max_timestamp` is correct, checking it against the limit on future timestamps is exactly
+    Kafka's rule. If it is too low, records beyond that limit slip through.
+
+    The result is `MUST_WALK` if `max_timestamp` is beyond the limit, or below the batch's first
+    timestamp. Older versions of sarama leave it at -1, and retention and lookups by time rely on
+    it.
     """
     length = int(read_i32_be(data, at + layout.LENGTH_OFFSET))
     if data[at + layout.MAGIC_OFFSET] != MAGIC or length + LOG_OVERHEAD != size:
@@ -156,7 +163,10 @@ def check_header(
 def check_batch(
     data: bytes, at: int, size: int, covered: Buffer, rules: ProduceRules, now_ms: int, version: int
 ) -> int:
-    """`check_header` for a batch that is whole in `data`, and its records unless they are compressed."""
+    """Run `check_header`, and then check the records if that is needed and they are uncompressed.
+
+    The whole batch must be in `data`.
+    """
     code = check_header(data, at, size, covered, rules, now_ms, version)
     if code != MUST_WALK or data[at + layout.ATTRIBUTES_OFFSET + 1] & CODEC_MASK:
         return code
@@ -167,7 +177,10 @@ def check_batch(
 def inflated_records_pass(
     data: bytes, at: int, size: int, rules: ProduceRules, now_ms: int, limit: int
 ) -> bool:
-    """`records_pass` for a compressed batch that is whole in `data`. False beyond `limit` bytes."""
+    """Decompress a batch that is entirely in `data`, and run `records_pass` on it.
+
+    Returns False if the records are damaged, or have more than `limit` bytes.
+    """
     codec = data[at + layout.ATTRIBUTES_OFFSET + 1] & CODEC_MASK
     try:
         records = decompress(codec, data[at + HEADER_SIZE : at + size], limit)
@@ -179,8 +192,10 @@ def inflated_records_pass(
 def records_pass(
     header: bytes, at: int, records: bytes, start: int, stop: int, rules: ProduceRules, now_ms: int
 ) -> bool:
-    """Whether a leader neither refuses nor changes the batch whose header is at `at`, and whose
-    records (inflated) lie between `start` and `stop`."""
+    """Whether a leader can append a batch unchanged, judging by its records.
+
+    The header is at `at` in `header`. The uncompressed records are `records[start:stop]`.
+    """
     count = int(read_i32_be(header, at + layout.RECORDS_COUNT_OFFSET))
     try:
         lowest, highest, in_order, keyed = check_records(records, count, start, stop)

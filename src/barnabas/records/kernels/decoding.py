@@ -1,7 +1,7 @@
-"""Reads the records of a batch (inflated). `Cursor` is the only code that knows their layout.
+"""Reads the decompressed records of a batch. `Cursor` is the only reader that knows their layout.
 
-Each function takes exactly `count` records that fill the data, and raises `CorruptRecord` otherwise.
-Lengths below 0 are null, as Kafka reads them. The attributes of a record are ignored.
+Each function expects exactly `count` records that fill the data, and raises `CorruptRecord`
+otherwise. Any negative length means null, as in Kafka. The attributes of a record are ignored.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MIN_RECORD_SIZE: Final = 7
 
 
 def _varint(data: bytes, pos: i64) -> tuple[i64, i64]:
-    """The zig-zag number of 32 bits at `pos`, and the position behind it."""
+    """Read the 32-bit zig-zag varint at `pos`. Returns it and the position after it."""
     low: i64 = data[pos]
     if low < 128:
         return (low >> 1) ^ -(low & 1), pos + 1
@@ -33,7 +33,10 @@ def _varint(data: bytes, pos: i64) -> tuple[i64, i64]:
 
 
 def _long_varint(data: bytes, pos: i64, bits: i64) -> tuple[i64, i64]:
-    """Like `_varint`, for `bits` and a sign. The sign is kept apart, so 63 bits fit."""
+    """Read a zig-zag varint of up to `bits` bits plus a sign.
+
+    The sign is kept separately, so that a magnitude of 63 bits does not overflow an `i64`.
+    """
     byte: i64 = data[pos]
     sign = byte & 1
     magnitude = (byte & 127) >> 1
@@ -52,9 +55,10 @@ def _long_varint(data: bytes, pos: i64, bits: i64) -> tuple[i64, i64]:
 class Cursor:
     """Steps through `count` records without copying. Its fields describe the current record.
 
-    The records fill the data from `start` up to `stop`, or to its end.
+    The records fill the data from `start` up to `stop`, or up to its end if `stop` is -1.
 
-    Invariant: `end`, and each range that a finished call has set, lies within the data.
+    Invariant: after a call has succeeded, `end` and all positions that the call set are within the
+    data.
     """
 
     def __init__(self, data: bytes, count: int, start: int = 0, stop: int = -1) -> None:
@@ -84,7 +88,7 @@ class Cursor:
         try:
             size, pos = _varint(data, self.end)
             end = pos + size
-            time: i64 = data[pos + 1]  # behind the attributes
+            time: i64 = data[pos + 1]  # skip the attributes byte
             if time < 128:
                 self.timestamp_delta = (time >> 1) ^ -(time & 1)
                 pos += 2
@@ -107,7 +111,7 @@ class Cursor:
         self.end = end
 
     def read_rest(self) -> None:
-        """Find the value of the current record, and check that its headers end with it."""
+        """Read the rest of the current record: locate its value, and check its headers and length."""
         data, end = self.data, self.end
         try:
             size, pos = _varint(data, self.key_end)
@@ -152,7 +156,7 @@ class Cursor:
         return None if self.null_value else self.data[self.value_start : self.value_end]
 
     def headers(self) -> Headers:
-        """The headers, after `read_rest`. Like Java, it replaces broken UTF-8 in a name."""
+        """The headers, after `read_rest`. Invalid UTF-8 in a name is replaced, as in Java."""
         data, pos = self.data, self.headers_start
         found: list[tuple[str, bytes | None]] = []
         for _ in range(self.header_count):
@@ -251,8 +255,14 @@ def decode_keys(
 
 
 def decode_packed(data: bytes, count: int, keys: bool) -> tuple[bytes, bytes, bytes | None]:
-    """The values, or the `keys`, in Arrow's layout: their bytes joined; each start and the last end,
-    as little-endian 64-bit numbers; and a 1 for each null, or None when there is none."""
+    """Decode the values, or the keys if `keys` is set, into Arrow's layout.
+
+    Returns three buffers:
+
+    * all the bytes, concatenated;
+    * the start of each item and the end of the last one, as little-endian 64-bit numbers;
+    * a byte for each item that is 1 if the item is null. This is None if no item is null.
+    """
     cursor = Cursor(data, count)
     joined, offsets, nulls = BytesWriter(), BytesWriter(), BytesWriter()
     any_null = False
@@ -275,9 +285,10 @@ def decode_packed(data: bytes, count: int, keys: bool) -> tuple[bytes, bytes, by
 def all_start_with(
     data: bytes, count: int, keys: bool, prefixes: tuple[bytes, ...], header: str
 ) -> bool:
-    """Whether each value, or each of the `keys`, is null or starts with one of `prefixes`.
+    """Whether each value, or each key if `keys` is set, is null or starts with one of `prefixes`.
 
-    Where a record's last header of the name `header` is not null, that counts in its place.
+    If a record's last header with the name `header` is not null, that header's value is checked
+    instead.
     """
     cursor = Cursor(data, count)
     for _ in range(cursor.count):

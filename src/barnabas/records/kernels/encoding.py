@@ -1,6 +1,7 @@
 """Writes the records of a batch, byte for byte as Kafka's DefaultRecord does.
 
-Compiled, arguments must have exactly their declared types: `bytes` is not `bytearray`.
+When this is compiled, arguments must have exactly their declared types. A `bytearray` is not
+accepted as `bytes`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
     from mypy_extensions import i64, u8
 
 _SHORT: Final = 1 << 60
-"""Numbers within this are no objects in compiled code, so they are compared quickly."""
+"""Compiled code keeps integers of up to this magnitude unboxed, so it compares them quickly."""
 
 
 def _varint_size(number: i64) -> i64:
@@ -28,7 +29,7 @@ def _varint_size(number: i64) -> i64:
 
 
 def _write_varint(out: BytesWriter, number: i64) -> None:
-    """Zig-zag. The sign goes straight into the first byte, so that no step needs a 65th bit."""
+    """Write a zig-zag varint. The sign goes directly into the first byte, to avoid a 65th bit."""
     byte: i64 = 0
     if number < 0:
         number = ~number
@@ -60,7 +61,7 @@ def _write_field(out: BytesWriter, content: bytes | None) -> None:
 
 
 def _wrapped(number: int) -> i64:
-    """`number` in 64 bits, as Java subtracts timestamps."""
+    """Wrap `number` to a signed 64-bit value, as Java does when it subtracts timestamps."""
     if -_SHORT < number < _SHORT:
         return number
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
@@ -74,7 +75,7 @@ def encode_varint(number: int) -> bytes:
 
 
 def encode_headers(headers: Headers) -> bytes:
-    """The end of a record: the count of its headers, and each of them."""
+    """Encode the last part of a record: the number of its headers, and then each header."""
     out = BytesWriter()
     _write_varint(out, len(headers))
     for name, content in headers:
@@ -85,10 +86,10 @@ def encode_headers(headers: Headers) -> bytes:
 
 @final
 class RecordWriter:
-    """Collects the records of one batch, with offset deltas from `first` on.
+    """Encodes the records of one batch, with offset deltas from `first` on.
 
-    Invariant: the buffer holds `count` whole records in `size` bytes, also after a call has failed.
-    `max_timestamp` is the highest of them, and at least -1.
+    Invariant: the buffer holds `count` complete records in `size` bytes, even after a call has
+    failed. `max_timestamp` is their highest timestamp, and at least -1.
     """
 
     def __init__(self, base_timestamp: int, first: int = 0) -> None:
@@ -109,7 +110,7 @@ class RecordWriter:
         self, key: bytes | None, value: bytes | None, timestamp: int, headers: Headers
     ) -> int:
         """Add a record. Returns `size`."""
-        if headers is not self._headers:  # neighbours often share them
+        if headers is not self._headers:  # consecutive records often have the same headers
             self._encoded_headers = encode_headers(headers)
             self._headers = headers
         out, tail = self._out, self._encoded_headers
@@ -150,7 +151,10 @@ def encode_record(
 
 
 def renumber(data: bytes, count: int, same_time: bool) -> bytes:
-    """Checked records with offset deltas from 0, and with timestamp deltas of 0 if `same_time`."""
+    """Rewrite records with offset deltas from 0, and with timestamp deltas of 0 if `same_time`.
+
+    The records must have been checked already.
+    """
     cursor, out = Cursor(data, count), BytesWriter()
     for index in range(cursor.count):
         cursor.advance()

@@ -1,7 +1,7 @@
-"""Walks the frames of lz4 and zstd without inflating: how much can come out, where does it end.
+"""Parses lz4 and zstd frames without decompressing them, to bound the size of their content.
 
-Both formats state sizes per block, so that a bound on the output costs a few operations per block
-of up to 128 KiB (zstd) or 64 KiB and more (lz4).
+Both formats state a size for each block. So the bound, and the end of a frame, cost only a few
+operations for each block, which holds up to 128 KiB (zstd) or 64 KiB and more (lz4).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from barnabas.wire.primitives import Buffer
 LZ4_MAGIC: Final = 0x184D2204
 LZ4_MAX_RATIO: Final = 255
 LZ4_STORED: Final = 0x80000000
-"""In the size of a block that is not compressed."""
+"""The flag in a block's size field that marks the block as uncompressed."""
 LZ4_END: Final = bytes(4)
 _LZ4_FIXED_FLAGS_MASK: Final = 0xE3
 _LZ4_FIXED_FLAGS: Final = 0x60
@@ -31,7 +31,7 @@ ZSTD_MAGIC: Final = 0xFD2FB528
 ZSTD_SKIPPABLE_MAGIC: Final = 0x184D2A50
 ZSTD_MAX_BLOCK: Final = 128 * 1024
 ZSTD_EASY_WINDOW: Final = 8 * 1024 * 1024
-"""Windows up to here are left alone: the decoder's memory for them is negligible."""
+"""A zstd window up to this size is not reduced, because its memory is negligible."""
 
 _ZSTD_MIN_WINDOW_LOG: Final = 10
 _ZSTD_MAX_WINDOW_LOG: Final = 31
@@ -39,17 +39,18 @@ _ZSTD_DICTIONARY_ID_SIZE: Final = (0, 1, 2, 4)
 _ZSTD_CONTENT_SIZE_SIZE: Final = (0, 2, 4, 8)
 
 _BLOCKS_AT_ONCE: Final = 1024
-"""Before other threads get their turn. A megabyte can hold 300,000 empty blocks."""
+"""The number of blocks after which other threads may run. A megabyte can hold 300,000 empty ones.
+"""
 
 _LE32: Final = Struct("<I")
 _LZ4_HEADER: Final = Struct("<IBB")
 
 
 def lz4_extent(data: memoryview) -> tuple[int, int]:
-    """(end of the first frame, upper bound of its content) of an lz4 stream.
+    """Return the end of the first frame of an lz4 stream, and an upper bound on its content.
 
-    Kafka reads one frame, with independent blocks, and ignores what follows its end mark. Raises
-    `CorruptRecord` for anything else, also when blocks or the end mark are missing.
+    Kafka reads one frame with independent blocks, and ignores whatever follows its end mark. Raises
+    `CorruptRecord` for any other kind of frame, and if blocks or the end mark are missing.
     """
     try:
         magic, flags, descriptor = _LZ4_HEADER.unpack_from(data, 0)
@@ -77,19 +78,23 @@ def lz4_extent(data: memoryview) -> tuple[int, int]:
 
 
 def lz4_start(block_bytes: int) -> bytes:
-    """What begins a frame of independent blocks without checksums; `block_bytes`: 64 KiB, 256 KiB,
-    1 MiB or 4 MiB."""
+    """The header of an lz4 frame with independent blocks and no block or content checksums.
+
+    `block_bytes` is 64 KiB, 256 KiB, 1 MiB or 4 MiB.
+    """
     descriptor = (block_bytes.bit_length() - 9) // 2 << 4
     header = _LZ4_HEADER.pack(LZ4_MAGIC, _LZ4_FIXED_FLAGS, descriptor)
     return with_lz4_header_checksum(header + b"\0")
 
 
 def zstd_extent(data: memoryview, limit: int) -> tuple[Buffer, int]:
-    """(frames to inflate, upper bound of their content) of a zstd stream.
+    """Return the frames of a zstd stream to decompress, and an upper bound on their content.
 
-    A decoder sets aside the window that a frame claims, up to 128 MiB for a few bytes. Where the
-    bound is smaller, the returned copy of the frames claims no more than that.
-    Raises `CorruptRecord` for damage in headers, `InflateLimit` for a stated size above `limit`.
+    A decoder allocates the window that a frame declares, which can be 128 MiB for a frame of a few
+    bytes. If the content needs less, the result is a copy of the frames that declares a smaller
+    window.
+
+    Raises `CorruptRecord` for a damaged header, and `InflateLimit` for a stated size above `limit`.
     """
     patches: list[tuple[int, int]] = []
     bound = certain = pos = 0
@@ -131,7 +136,9 @@ def zstd_extent(data: memoryview, limit: int) -> tuple[Buffer, int]:
 
 
 def _zstd_header(data: memoryview, pos: int, flags: int) -> tuple[int, int, int | None]:
-    """(position of the first block, window size, stated content size) of the frame header."""
+    """Parse a frame header. Returns (position of the first block, window size, stated content
+    size).
+    """
     single_segment = bool(flags & 0x20)
     if flags & 0x08:
         raise CorruptRecord("zstd: reserved bit")
@@ -149,7 +156,7 @@ def _zstd_header(data: memoryview, pos: int, flags: int) -> tuple[int, int, int 
 
 
 def _zstd_blocks(data: memoryview, pos: int, block_max: int) -> tuple[int, int, int]:
-    """(position behind the last block, bytes that they surely hold, upper bound of all)."""
+    """Skip a frame's blocks. Returns their end, and a lower and an upper bound on their content."""
     plain = packed = blocks = 0
     while True:
         blocks += 1
@@ -175,13 +182,13 @@ def _zstd_blocks(data: memoryview, pos: int, block_max: int) -> tuple[int, int, 
 
 
 def _window_for(content: int) -> int:
-    """The window descriptor byte of the least power of two that holds `content` and a block."""
+    """The window descriptor byte for a power of two that exceeds both `content` and a block's size."""
     log = max(content, ZSTD_MAX_BLOCK).bit_length()
     return (min(log, _ZSTD_MAX_WINDOW_LOG) - _ZSTD_MIN_WINDOW_LOG) << 3
 
 
 def with_lz4_header_checksum(data: bytes) -> bytes:
-    """`data` with the right descriptor checksum: magic 0 producers wrote a wrong one (KIP-57)."""
+    """Return `data` with a correct header checksum. Magic 0 producers wrote a wrong one (KIP-57)."""
     if len(data) < _LZ4_HEADER.size + 1:
         raise CorruptRecord("lz4: cut off")
     end = _LZ4_HEADER.size + (8 if data[4] & _LZ4_CONTENT_SIZE else 0)

@@ -1,4 +1,7 @@
-"""The hashes by which Kafka's clients map keys to partitions. No product has more than 63 bits."""
+"""The hashes by which Kafka's clients map keys to partitions.
+
+No multiplication here has a result of more than 63 bits, so none overflows an `i64`.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
-"""Inflates the records of a batch, within a bound on bytes and steps, whatever the data claims.
+"""Decompresses ("inflates") the records of a batch, with bounded memory and work for any input.
 
-What is accepted is what Kafka's readers accept for magic 2: gzip with several members, snappy in
-xerial's framing or bare, the first lz4 frame with independent blocks, zstd with several frames.
+It accepts the same formats as Kafka does for magic 2:
+
+* gzip, with one or several members;
+* snappy, with or without xerial's framing;
+* lz4 with independent blocks, of which only the first frame is read;
+* zstd, with one or several frames.
 """
 
 from __future__ import annotations
@@ -28,21 +32,25 @@ _LZ4: Final = 3
 ZSTD: Final = 4
 
 GZIP_CHUNK: Final = 16 * 1024
-"""Input per step: bounds what each step copies of the rest that it did not use."""
+"""The input bytes for one gzip step. zlib copies unused input at each step, and this bounds that.
+"""
 
 GZIP_STEP: Final = 256 * 1024
-"""Output per step."""
+"""The most output bytes of one gzip step."""
 
 GROWN_BYTES: Final = 1024 * 1024
-"""Past this size the output buffer jumps to `ROOM_BYTES`, within the limit: copying megabytes repeatedly as
-they grow takes milliseconds, in which no other thread runs Python."""
+"""When the output passes this size, its buffer jumps to `ROOM_BYTES`, or to the limit if less.
+
+Growing it step by step would copy megabytes repeatedly. That takes milliseconds, during which no
+other thread can run Python.
+"""
 
 ROOM_BYTES: Final = 16 * 1024 * 1024
 
 XERIAL_MAGIC: Final[bytes] = b"\x82SNAPPY\x00"
 XERIAL_HEADER_SIZE: Final = 16
 SNAPPY_MAX_RATIO: Final = 32
-"""No snappy element turns a byte into more than 64 / 3 bytes."""
+"""A bound on snappy's expansion. No element of the format expands by more than 64 / 3."""
 
 GZIP_WINDOW: Final = 31
 _GZIP_MAGIC: Final[bytes] = b"\x1f\x8b\x08"
@@ -52,8 +60,8 @@ _INT: Final = Struct(">i")
 def decompress(codec: int, data: Buffer, limit: int) -> bytes:
     """Decompress `data` to at most `limit` bytes.
 
-    Raises `InflateLimit` when there would be more, `CorruptRecord` for damage or a codec above 4.
-    Memory: the result alone, with zstd as much again for its window.
+    Raises `InflateLimit` if there would be more, and `CorruptRecord` for damage or a codec above 4.
+    It needs memory only for the result, and with zstd as much again for the window.
     """
     if not codec:
         if len(data) > limit:
@@ -75,7 +83,7 @@ def decompress(codec: int, data: Buffer, limit: int) -> bytes:
 
 @final
 class _Inflated:
-    """What comes out of a stream step by step, at most `limit` bytes."""
+    """The buffer that collects a stream's output. Its users keep it within `limit` bytes."""
 
     __slots__ = ("_out", "limit", "size")
 
@@ -101,7 +109,7 @@ class _Inflated:
 
 
 def _gzip_decompress(data: memoryview, limit: int) -> bytes:
-    """Several members are one stream; other trailing bytes are ignored, as in Java."""
+    """Decompress all gzip members as one stream. Other trailing bytes are ignored, as in Java."""
     out = _Inflated(limit)
     pos = _gzip_member(data, 0, out)
     while data[pos : pos + len(_GZIP_MAGIC)] == _GZIP_MAGIC:
@@ -111,7 +119,7 @@ def _gzip_decompress(data: memoryview, limit: int) -> bytes:
 
 
 def _gzip_member(data: memoryview, pos: int, out: _Inflated) -> int:
-    """Append what the member at `pos` holds to `out`; the position behind."""
+    """Decompress the gzip member at `pos` into `out`, and return the position after it."""
     stream = zlib.decompressobj(GZIP_WINDOW)
     while not stream.eof:
         chunk = data[pos : pos + GZIP_CHUNK]
@@ -124,7 +132,8 @@ def _gzip_member(data: memoryview, pos: int, out: _Inflated) -> int:
         if out.size + len(part) > out.limit:
             raise InflateLimit(f"gzip: more than {out.limit} bytes")
         out.add(part)
-        # (At the end both may hold the rest, when the last step was filled to the byte.)
+        # At the end of the stream, both attributes can hold the leftover input if the last step
+        # filled its output exactly. So only one of them is counted.
         pos += len(chunk) - len(stream.unused_data if stream.eof else stream.unconsumed_tail)
     return pos
 
@@ -136,11 +145,11 @@ def _snappy_decompress(data: memoryview, limit: int) -> bytes:
     pos = 0
     while len(data) - pos >= 4:
         if data[pos : pos + 4] == XERIAL_MAGIC[:4]:
-            # Streams may be strung together; each has a header of its own.
+            # Several streams may be concatenated, each with its header.
             if len(data) - pos < XERIAL_HEADER_SIZE:
                 raise CorruptRecord("snappy: header cut off")
             if data[pos : pos + len(XERIAL_MAGIC)] != XERIAL_MAGIC:
-                break  # snappy-java takes it for the end
+                break  # snappy-java treats this as the end
             if pos:
                 let_other_threads_run()
             pos += XERIAL_HEADER_SIZE
@@ -171,7 +180,11 @@ def _snappy_block(data: memoryview, limit: int) -> bytes:
 
 
 def _inflate_frames(name: str, inflate: Inflate, data: Buffer, bound: int, limit: int) -> bytes:
-    """Only a full output is `InflateLimit`: a node may store a batch that is too large to check."""
+    """Decompress lz4 or zstd frames whose content has at most `bound` bytes.
+
+    Only a full output buffer raises `InflateLimit`, and damage never does. The difference matters,
+    because a node may store a batch that is too large to check.
+    """
     try:
         return _fill(inflate, data, min(limit, bound))
     except cramjam.DecompressionError as error:
@@ -181,7 +194,10 @@ def _inflate_frames(name: str, inflate: Inflate, data: Buffer, bound: int, limit
 
 
 def _output_full_messages() -> list[str]:
-    """What the installed cramjam says when the output is full. It has one type for all errors."""
+    """The messages with which the installed cramjam reports a full output buffer.
+
+    It raises the same type for all errors, so only the message identifies this one.
+    """
     messages: list[str] = []
     for codec in (cramjam.lz4, cramjam.zstd):
         try:
@@ -192,7 +208,10 @@ def _output_full_messages() -> list[str]:
 
 
 def _fill(inflate: Inflate, data: Buffer, capacity: int) -> bytes:
-    """What `inflate` puts into `capacity` bytes, without a copy: the result may be tens of megabytes."""
+    """Run `inflate` into a buffer of `capacity` bytes, and return the output.
+
+    The output is not copied, since it may have tens of megabytes.
+    """
     out = BytesIO(bytes(capacity))
     view = out.getbuffer()
     size = inflate(data, view)

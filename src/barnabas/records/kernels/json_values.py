@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import Final
 
 _EXACT_CHARS: Final = 16
-"""A double holds any number of 15 digits and a point."""
+"""A number of up to this many characters (15 digits and a point) survives conversion to a float."""
 
 
 def is_plain(value: object, depth: int) -> bool:
-    """Whether JSON returns it as it is, and it has at most `depth` levels of dicts and lists."""
+    """Whether `value` survives a JSON round trip, and has at most `depth` levels of nesting."""
     kind = type(value)
     if kind is str or kind is int or kind is bool or value is None:
         return True
@@ -27,17 +27,20 @@ def is_plain(value: object, depth: int) -> bool:
 
 
 class Shortcut:
-    """Calls `quick` for the common arguments, for which it gives the same as `exact`."""
+    """Chooses between a fast function, `quick`, and a careful one, `exact`.
+
+    `quick` is called for the common arguments, for which both give the same result.
+    """
 
     def __init__(self, quick: Callable[..., object], exact: Callable[..., object]) -> None:
         self._quick = quick
         self._exact = exact
 
     def write(self, value: object) -> object:
-        """For a value to serialize."""
+        """Serialise a value, with `quick` if it has only plain JSON types."""
         return self._quick(value) if is_plain(value, 8) else self._exact(value)
 
     def number(self, text: str) -> object:
-        """For the text of a number."""
+        """Parse the text of a number, with `quick` if a float holds it without loss."""
         short = len(text) <= _EXACT_CHARS and "e" not in text and "E" not in text
         return self._quick(text) if short else self._exact(text)

@@ -1,6 +1,7 @@
-"""Gives a consumer the part of a batch that it asks for, and makes no object for the other parts.
+"""Decodes only the fields of a batch that a consumer uses, and creates no objects for the rest.
 
-The data must have passed `check_records`, and `base` plus each timestamp delta must fit in 64 bits.
+The data must have passed `check_records`. The base timestamp, `base`, plus each timestamp delta
+must fit in 64 bits.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def strings_of(data: bytes, count: int, keys: bool) -> list[bytes | None]:
-    """The values, or the `keys`."""
+    """The value of each record, or its key if `keys` is set."""
     cursor = Cursor(data, count)
     found: list[bytes | None] = []
     for _ in range(cursor.count):
@@ -41,7 +42,7 @@ def headers_of(data: bytes, count: int) -> list[Headers]:
 
 
 def timestamps_of(data: bytes, count: int, base: int) -> list[int]:
-    """The timestamp of each record. Equal neighbours share one object."""
+    """The timestamp of each record. Consecutive equal timestamps share one object."""
     cursor = Cursor(data, count)
     found: list[Any] = []
     delta: i64 = 0
@@ -57,8 +58,11 @@ def timestamps_of(data: bytes, count: int, base: int) -> list[int]:
 
 @final
 class Events:
-    """Makes one `kind` at a time: a tuple of topic, partition, offset, timestamp, key, value and
-    headers."""
+    """An iterator that decodes a batch's records one at a time.
+
+    Each record becomes a `kind`, which is a tuple type with the fields topic, partition, offset,
+    timestamp, key, value and headers.
+    """
 
     def __init__(
         self, data: bytes, count: int, kind: Any, name: tuple[Any, Any], offset: int, base: int
@@ -76,7 +80,7 @@ class Events:
         self._no_headers: Headers = ()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A copy has the events that are left. A compiled class has no default for this."""
+        """Copy or pickle this as an iterator over the remaining events. Compiled classes need this."""
         data, count, name = self._cursor.data, self._cursor.count, (self._topic, self._partition)
         events = list(Events(data, count, self._kind, name, self._offset, self._base))
         return iter, (events[count - self._left :],)

@@ -1,7 +1,8 @@
 """What a producer does for every record: measure it, find its open batch, and write it there.
 
-Only the common case is here. A record that needs a new batch, metadata or memory is left untouched
-for `client/producer/accumulator.py`, so both ways keep one order and one set of errors.
+Only the common case is handled here. A record that needs a new batch, metadata or memory is left
+untouched for `client/producer/accumulator.py`. So the order of records and the errors are the same
+on both paths.
 """
 
 from __future__ import annotations
@@ -17,38 +18,48 @@ if TYPE_CHECKING:
     from mypy_extensions import i64
 
 OVERHEAD: Final = 14
-"""Most bytes that a short record takes in addition to its content while its batch is younger than a
-quarter of an hour: its length, attributes, two deltas, two lengths and the count of headers."""
+"""The most bytes that a short record needs in addition to its content.
+
+They hold its length, attributes, two deltas, two lengths and the header count. The bound is valid
+while the batch is less than a quarter of an hour old.
+"""
 LONG: Final = 8_000
-"""A longer record has longer lengths: `OVERHEAD_OF_LONG`."""
+"""From this size on, a record's length fields need more bytes, so `OVERHEAD_OF_LONG` applies."""
 OVERHEAD_OF_LONG: Final = 24
 OWN_TIME: Final = 7
-"""The extra bytes that a caller's own timestamp may take."""
+"""The extra bytes that the timestamp delta may need if the caller supplies the timestamp."""
 
 
 class Chooser(Protocol):
-    """The part of a topic's partitioner that each record needs."""
+    """The part of a topic's partitioner that is needed for each record.
+
+    `count` is the number of partitions, and `sticky` is the current partition for records that may
+    go anywhere. `of_null` is the result of `bound` for records without a key.
+    """
 
     count: int
     sticky: int
     of_null: int | None
 
     def bound(self, key: bytes) -> int | None:
-        """The partition of a key; None if any will do."""
+        """The partition that a key must go to, or None if any partition will do."""
 
     def took(self, nbytes: int) -> None:
         """Count bytes against the sticky partition."""
 
 
 class Receipt(Protocol):
-    """Is told its record's place: first `index`, then `batch`, because other threads may look."""
+    """Receives a queued record's batch, and its index in that batch.
+
+    `index` is set before `batch`, because other threads may read the two at any time.
+    """
 
     index: int
     batch: Any
 
 
 def headers_size(headers: Headers) -> i64:
-    """Most bytes that headers take in a record, without their count."""
+    """An upper bound on the size of a record's headers, without the field that counts them."""
     size: i64 = 0
     for name, content in headers:
         size += 10 + 4 * len(name) + (0 if content is None else len(content))
@@ -56,7 +67,7 @@ def headers_size(headers: Headers) -> i64:
 
 
 def record_size(key: bytes | None, value: bytes | None, headers: Headers) -> i64:
-    """Most bytes that a record takes in a batch before compression."""
+    """An upper bound on a record's size in a batch, before compression."""
     size: i64 = (0 if value is None else len(value)) + (0 if key is None else len(key))
     if len(headers):
         size += headers_size(headers)
@@ -64,7 +75,7 @@ def record_size(key: bytes | None, value: bytes | None, headers: Headers) -> i64
 
 
 def longest_between(places: list[int]) -> int:
-    """The largest step from one place to the next. Raises `ValueError` for a step back."""
+    """The largest difference between consecutive positions. Raises `ValueError` if they decrease."""
     longest, start = 0, places[0]
     for end in places:
         if end < start:
@@ -76,7 +87,7 @@ def longest_between(places: list[int]) -> int:
 
 
 def strings_between(data: bytes, places: list[int]) -> list[bytes | None]:
-    """The strings from each place to the next. `data` begins at the first place."""
+    """Split `data` at the positions in `places`. The first position is that of `data[0]`."""
     found: list[bytes | None] = []
     first, start = places[0], 0
     for index in range(1, len(places)):
@@ -92,7 +103,10 @@ def _is_string(given: object) -> bool:
 
 @final
 class RowLists:
-    """Records as lists of equal length. `timestamps` is one for all, or the caller's own for each."""
+    """Records as parallel lists, with one row for each record.
+
+    `timestamps` is either one timestamp for all records, or a list that the caller supplied.
+    """
 
     def __init__(
         self,
@@ -108,13 +122,13 @@ class RowLists:
         self.extra: i64 = 0 if isinstance(timestamps, int) else OWN_TIME
 
     def size(self, row: i64) -> i64:
-        """The bound of one record."""
+        """An upper bound on the size of the record in `row`."""
         keys, headers = self.keys, self.headers
         own: Headers = () if headers is None else headers[row]
         return self.extra + record_size(None if keys is None else keys[row], self.values[row], own)
 
     def largest(self) -> i64:
-        """The bound of the largest record, or -1 if a key or a value is neither bytes nor None."""
+        """The largest `size` of any row, or -1 if a key or a value is neither bytes nor None."""
         values: list[Any] = self.values
         keys: list[Any] | None = self.keys
         most: i64 = 0
@@ -128,7 +142,9 @@ class RowLists:
         return most
 
     def fitting(self, start: i64, end: i64, capacity: i64) -> i64:
-        """The end of the records from `start` on that fit in `capacity` bytes; at least one."""
+        """The row at which the records from `start` on exceed `capacity` bytes. One is always
+        taken.
+        """
         for row in range(start, end):
             capacity -= self.size(row)
             if capacity < 0 and row > start:
@@ -138,9 +154,11 @@ class RowLists:
 
 @final
 class Content:
-    """The records of one batch. `size` is a bound of its bytes, which counts against memory.
+    """The encoded records of one batch.
 
-    `runs` has the index of the first record and the timestamp of each run with one timestamp.
+    * `size` is an upper bound on the batch's bytes, and counts against the producer's memory.
+    * `runs` has the timestamps, run-length encoded as (index of the first record, timestamp).
+    * `pinned` is set once a key or the caller has bound a record to this partition.
     """
 
     def __init__(self, size: i64) -> None:
@@ -152,7 +170,7 @@ class Content:
         self._writer: RecordWriter | None = None
 
     def add(self, key: bytes | None, value: bytes | None, timestamp: int, headers: Headers) -> None:
-        """Write a record. The caller adds its bound to `size`."""
+        """Encode a record. The caller adds the record's size bound to `size`."""
         writer = self._writer
         if writer is None:
             base = self.runs[0][1] if self.runs else timestamp
@@ -169,13 +187,13 @@ class Content:
         return b"" if writer is None else writer.getvalue()
 
     def clear(self) -> None:
-        """Free the bytes."""
+        """Free the encoded records."""
         self._writer = None
 
 
 @final
 class _Open:
-    """An open batch. `call` is the last `extend` that added to it."""
+    """A batch that accepts records. `call` detects its first use since the last `touched`."""
 
     def __init__(self, batch: object, content: Content) -> None:
         self.batch = batch
@@ -192,7 +210,7 @@ class _Topic:
         self.by_murmur2 = False
 
     def bound(self, key: bytes | None) -> int | None:
-        """The partition of a key; None if any will do."""
+        """The partition that a key must go to, or None if any partition will do."""
         if key is None:
             return self.chooser.of_null
         if self.by_murmur2:
@@ -202,7 +220,7 @@ class _Topic:
 
 @final
 class OpenBatches:
-    """The batches that take records, by topic and partition, and the bytes that all batches hold."""
+    """The batches that accept records, by topic and partition, and the memory of all batches."""
 
     def __init__(self, batch_size: i64, memory: int) -> None:
         self.batch_size: i64 = batch_size
@@ -213,19 +231,21 @@ class OpenBatches:
         self._touched: list[tuple[object, int]] = []
 
     def learn(self, topic: str, chooser: Chooser, by_murmur2: bool) -> None:
-        """A topic is new, or has another number of partitions. With `by_murmur2` keys are hashed
-        here."""
+        """Register a new topic, or a change in its number of partitions.
+
+        With `by_murmur2`, keys are hashed here, without a call to `chooser`.
+        """
         known = self._topics.get(topic)
         if known is None:
             known = self._topics[topic] = _Topic(chooser)
         known.count, known.by_murmur2 = chooser.count, by_murmur2
 
     def open(self, topic: str, partition: int, batch: object, content: Content) -> None:
-        """A batch takes the partition's records from now on."""
+        """Send the partition's records to `batch` from now on."""
         self._topics[topic].open[partition] = _Open(batch, content)
 
     def shut(self, topic: str, partition: int) -> None:
-        """The partition's batch takes no more."""
+        """Stop adding records to the partition's open batch."""
         del self._topics[topic].open[partition]
 
     def add(
@@ -239,8 +259,11 @@ class OpenBatches:
         headers: Headers,
         own_time: bool,
     ) -> bool:
-        """Add a record to its open batch. False, with nothing changed, if that has no capacity or
-        does not exist. An empty batch takes any record."""
+        """Add a record to its partition's open batch.
+
+        Returns False, and changes nothing, if there is no such batch or the record does not fit. An
+        empty batch accepts a record of any size.
+        """
         known = self._topics.get(topic)
         if known is None:
             return False
@@ -267,7 +290,7 @@ class OpenBatches:
     def extend(
         self, topic: str, partition: int | None, rows: RowLists, start: i64, end: i64
     ) -> i64:
-        """`add` for the rows from `start` to `end`. Returns the first one that it refuses, or `end`."""
+        """Add the rows from `start` to `end`. Returns the first row that was not added, or `end`."""
         known, keys, headers, stamps = self._topics[topic], rows.keys, rows.headers, rows.timestamps
         sticky, of_null = known.chooser.sticky, known.chooser.of_null
         free: i64 = 0
@@ -300,7 +323,9 @@ class OpenBatches:
         return row
 
     def touched(self) -> list[tuple[Any, int]]:
-        """The batches that `extend` added to since the last call, each with its count before."""
+        """The batches that `extend` added to since the last call, each with its earlier record
+        count.
+        """
         touched, self._touched = self._touched, []
         self._call += 1
         return touched
@@ -308,11 +333,12 @@ class OpenBatches:
 
 @final
 class Inbox:
-    """A queue from any threads to the one that owns `batches`. Records are plain tuples; it may hold
-    other items, which `move` stops at.
+    """A queue of records from any thread to the thread that owns `batches`.
 
-    Appending is one atomic step, so neither another thread nor Ctrl-C can tear a record. The bytes
-    are counted without a lock, and `settle` corrects what that may miss.
+    Each record is a plain tuple. The queue may also hold other items, at which `move` stops.
+
+    Appending is one atomic step, so neither another thread nor Ctrl-C can leave half a record. The
+    bytes are counted without a lock, and `settle` corrects any error in that count.
     """
 
     def __init__(self, queue: deque[Any], batches: OpenBatches) -> None:
@@ -321,7 +347,9 @@ class Inbox:
         self._batches = batches
         self._queued_bytes: i64 = 0
         self.taken_bytes: i64 = 0
-        """Of all queued bytes, those that have left. Only the owner's thread writes it."""
+        """The total bytes of the records that have left the queue. Only the owning thread writes
+        it.
+        """
 
     def put(
         self,
@@ -334,7 +362,9 @@ class Inbox:
         headers: Headers,
         even_if_full: bool,
     ) -> bool:
-        """Queue a record, unless the memory is used up."""
+        """Queue a record. Returns False instead if the memory is used up, unless `even_if_full` is
+        set.
+        """
         batches = self._batches
         used: int = self._queued_bytes - self.taken_bytes + batches.buffered_bytes
         if used >= batches.memory and not even_if_full:
@@ -345,8 +375,10 @@ class Inbox:
         return True
 
     def move(self, now: int, most: i64) -> i64:
-        """Move up to `most` records from the front to their open batches, and return how many.
-        `now` is the timestamp of those that have none."""
+        """Move up to `most` records from the queue to their open batches, and return how many.
+
+        Records without a timestamp get `now`.
+        """
         queue, batches, popleft = self._queue, self._batches, self._queue.popleft
         count: i64 = 0
         while count < most and len(queue) and int(batches.buffered_bytes) < batches.memory:
@@ -367,7 +399,10 @@ class Inbox:
         return count
 
     def settle(self) -> None:
-        """Call it while no record is between the queue and the batches: an empty queue has no bytes."""
+        """Reset the count of queued bytes to zero if the queue is empty.
+
+        Call this only while no record is being moved from the queue to a batch.
+        """
         queued = self._queued_bytes
         if not len(self._queue):
             self.taken_bytes = queued

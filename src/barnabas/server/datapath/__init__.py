@@ -1,18 +1,36 @@
 """The data path: all code that runs for each batch or request, in Python that mypyc compiles.
 
-A produced batch goes down through the packages, and a fetched one comes back up:
+A produced batch passes through these packages from top to bottom, and a fetched one from bottom to
+top. To follow a batch, begin with `handlers/delayed_produce.py`.
 
-* `network/` cuts frames, starts requests, and sends the responses in order.
-* `handlers/` reads a Produce or a Fetch, and answers it at once or when it has waited.
+* `network/` splits received bytes into requests, starts them, and sends the responses in order.
+* `handlers/` parses a Produce or a Fetch, and responds immediately or after a wait.
 * `replicas/` appends to a partition, moves its high watermark, and wakes its readers and followers.
-* `log/` keeps a log's ends and its tail, and writes rounds to the journal.
-* `state/` (pure) has what those decide by: producers' sequences, leader epochs, in-sync replicas.
+* `log/` tracks a log's end offsets, writes new batches, and keeps the newest ones in memory.
+* `state/` (pure) holds producers' sequences, leader epochs, the in-sync replicas and the lease.
 
-Each but the last is the compiled half of the package of that name in `server/`. The state lives here,
-and only here. The plain half has the rare events, and works on the same objects.
+Each of the first four is the compiled half of the package with the same name in `server/`. All
+state is kept here. The plain half handles the rare events, such as a duplicate batch or a read that
+has to wait for the disk, and works on the same objects.
 
-Numbers are Python's `int`, which the compiled form never wraps. docs/internals.md has the rules for
-code in this package, and follows a batch through it.
+The package is compiled because a request usually has a small batch for each of many partitions, so
+the cost of each batch counts. Every module is compiled except the `__init__.py` files.
+
+Compiled code must keep these rules (docs/internals.md, "Compiled code", lists their tests):
+
+* Pass exactly the declared types. A `bytearray` is not accepted as `bytes`.
+* Use only Python's `int`, and convert each number that is read from bytes immediately. mypyc's
+  native integers wrap around on overflow, and `int` never does.
+* Call plain Python for rare events or once for a request, but not for each ordinary batch.
+* Define no coroutines. Work that has to await runs in a task of the plain half.
+* The compiler copies `Final` numbers into the build. If such a number comes from a plain module,
+  list that module in `also_read` in `native.py`. Otherwise an edit there leaves the build stale.
+* Tests cannot patch functions or methods here, because compiled code calls them directly. Change an
+  attribute of the object instead.
+
+The same sources also run uncompiled, with the same results. This plain form is used if no build
+matches the sources (as after any edit, until `make kernels`), if the record kernels run uncompiled,
+or if BARNABAS_KERNELS=plain is set. `native.py` makes the choice when this package is imported.
 """
 
 from __future__ import annotations
@@ -25,7 +43,7 @@ from barnabas.records import kernels
 _WHY_PLAIN: Final = kernels.WHY_PLAIN or DATA_PATH.load()
 
 COMPILED: Final = _WHY_PLAIN is None
-"""Whether the data path, and the kernels below it, run as native code."""
+"""Whether the data path, and the record kernels that it calls, run as native code."""
 
 FORM: Final = "compiled" if COMPILED else f"plain Python: {_WHY_PLAIN}"
-"""Which form runs and why, for people."""
+"""A text for users that says whether the code is compiled, and if not, why."""

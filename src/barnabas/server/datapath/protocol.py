@@ -11,13 +11,13 @@ if TYPE_CHECKING:
 
 UUID_BYTES: Final = 16
 COPIED_BYTES: Final = 8192
-"""Fewer bytes are cheaper to copy than to keep or send as a buffer of their own."""
+"""Below this size, copying bytes is cheaper than keeping or sending them as a separate buffer."""
 _MAX_TEXT: Final = 32767
 
 
 @final
 class Reader:
-    """Steps through a message. Raises `IndexError` at its end, and at anything that is malformed."""
+    """Reads the fields of a message in order. Raises `IndexError` if it is cut off or malformed."""
 
     __slots__ = ("data", "flexible", "pos")
 
@@ -59,7 +59,9 @@ class Reader:
         raise IndexError
 
     def length(self) -> int:
-        """Of an array or of bytes; -1 for null. It cannot be more than the bytes that are left."""
+        """The length of an array or of bytes, or -1 for null. It may not exceed the remaining
+        bytes.
+        """
         length = self.uvarint() - 1 if self.flexible else self.int32()
         if not -1 <= length <= len(self.data) - self.pos:
             raise IndexError
@@ -87,14 +89,14 @@ class Reader:
         return None if size < 0 else self.take(size).decode()
 
     def topic(self, by_id: bool) -> str | bytes:
-        """A topic's id, or else its name."""
+        """A topic's id if `by_id` is set, and otherwise its name."""
         key = self.take(UUID_BYTES) if by_id else self.text()
         if key is None:
             raise IndexError
         return key
 
     def no_tags(self) -> None:
-        """The end of a struct that has no tagged fields."""
+        """Read the end of a struct. Raises `IndexError` if it has tagged fields."""
         if self.flexible:
             if self.data[self.pos]:
                 raise IndexError
@@ -102,18 +104,18 @@ class Reader:
 
 
 def part_of(data: bytes, start: int, stop: int) -> bytes | memoryview:
-    """The bytes from `start` up to `stop`: a copy if they are few, which costs less than a view."""
+    """The bytes from `start` up to `stop`, as a view, or as a copy where that is cheaper."""
     return data[start:stop] if stop - start < COPIED_BYTES else memoryview(data)[start:stop]
 
 
 def write_byte(out: BytesWriter, number: int) -> None:
-    """One byte. Compiled, `append` is a slow generic call for anything but a constant or a `u8`."""
+    """Write one byte. In compiled code, `append` is fast only for a constant or a `u8`."""
     byte: u8 = number
     out.append(byte)
 
 
 def write_uvarint(out: BytesWriter, number: int) -> None:
-    """An unsigned varint."""
+    """Write an unsigned varint."""
     while number > 127:
         write_byte(out, number & 127 | 128)
         number >>= 7
@@ -121,7 +123,7 @@ def write_uvarint(out: BytesWriter, number: int) -> None:
 
 
 def write_length(out: BytesWriter, length: int, flexible: bool) -> None:
-    """The length of an array or of bytes; -1 for null."""
+    """Write the length of an array or of bytes, or -1 for null."""
     if flexible:
         write_uvarint(out, length + 1)
     else:

@@ -1,7 +1,8 @@
-"""How many connections there may be, and how fast they may come: the node's configs.
+"""The limits on the number of connections, and on the rate at which they are created.
 
-`max.connections` and `max.connection.creation.rate`, for the node and for one listener,
-`max.connections.per.ip` and its overrides. All are dynamic: they are read at each arrival.
+`max.connections` and `max.connection.creation.rate` can be set for the node and for each listener.
+`max.connections.per.ip` and its overrides apply to each client address. All of them are dynamic,
+and are read again for each new connection.
 """
 
 from __future__ import annotations
@@ -20,18 +21,20 @@ PER_IP: Final = "max.connections.per.ip"
 OVERRIDES: Final = "max.connections.per.ip.overrides"
 RATE: Final = "max.connection.creation.rate"
 NO_LIMIT: Final = 2**31 - 1
-#: Connections that a listener for other nodes accepts even when clients hold all open files.
+#: The connections that a listener for other nodes accepts even if clients use all file descriptors.
 RESERVED: Final = 16
 
 
 class ConnectionLimits:
-    """Admits connections, counted over all listeners of a node. `most` is what the limit on open
-    files leaves to connections, `None` for no limit.
+    """Counts the connections of all listeners of a node, and refuses those over a limit.
 
-    Kafka stops accepting at `max.connections` and leaves the next clients in the kernel's queue;
-    here they are closed at once, as both do beyond `max.connections.per.ip`. The listener by which
-    brokers reach each other is free of the node's limits when it is not the only one, and so are
-    controller listeners.
+    `most` is the number of file descriptors that connections may use, or `None` for no limit.
+
+    At `max.connections`, Kafka stops accepting, and further clients wait in the kernel's queue.
+    Barnabas closes them immediately, as both do above `max.connections.per.ip`.
+
+    Controller listeners are exempt from the node-wide limits. So is the inter-broker listener,
+    unless it is the only broker listener.
     """
 
     def __init__(self, config: Callable[[], BrokerConfig], most: int | None = None) -> None:
@@ -44,14 +47,17 @@ class ConnectionLimits:
         self._overrides: Mapping[str, int] = {}
 
     def admit(self, listener: str, address: str) -> str | None:
-        """Count a new connection; says why when there are too many. Pair with `leave`."""
+        """Count a new connection. Returns the reason to refuse it, or None.
+
+        Call `leave` when the connection closes, even if it was refused.
+        """
         self._total += 1
         self._by_listener[listener] += 1
         self._by_address[address] += 1
         config = self._config()
         reserved = self._by_listener[listener] <= RESERVED and _protected(config, listener)
         if self._most is not None and self._total > self._most and not reserved:
-            return f"of the open files that this process may have {self._most} are for connections"
+            return f"the limit on open files allows only {self._most} connections"
         limit = config.get_int(MAX_CONNECTIONS)
         if self._total > limit and not _protected(config, listener):
             return f"{MAX_CONNECTIONS}={limit} is reached"
@@ -64,7 +70,7 @@ class ConnectionLimits:
         return None
 
     def leave(self, listener: str, address: str) -> None:
-        """A connection that was counted is gone."""
+        """Stop counting a connection that has closed."""
         self._total -= 1
         for counts, key in ((self._by_listener, listener), (self._by_address, address)):
             counts[key] -= 1
@@ -72,14 +78,14 @@ class ConnectionLimits:
                 del counts[key]
 
     def rates(self, listener: str) -> tuple[float, float]:
-        """Connections per second that may come to the node, and to a listener."""
+        """The limits on new connections per second, for the node and for the listener."""
         config = self._config()
         node = NO_LIMIT if _protected(config, listener) else config.get_int(RATE)
         own = _of_listener(config, listener, RATE)
         return (inf if node == NO_LIMIT else node, inf if own == NO_LIMIT else own)
 
     def queue(self) -> int:
-        """How many connections may wait for their turn."""
+        """How many new connections may wait because of the rate limit."""
         return self._config().get_int("socket.listen.backlog.size")
 
     def _per_address(self, config: BrokerConfig, address: str) -> int:
@@ -97,6 +103,7 @@ class ConnectionLimits:
 
 
 def _protected(config: BrokerConfig, listener: str) -> bool:
+    """Whether a listener is for other nodes only, and so is exempt from the node-wide limits."""
     if listener in config.controller_listener_names:
         return True
     return len(config.broker_listeners) > 1 and listener == config.inter_broker_listener_name

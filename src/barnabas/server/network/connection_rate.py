@@ -1,7 +1,8 @@
-"""Delays new connections of a listener that exceed its connection rate (KIP-612).
+"""Delays the new connections of a listener that exceed its connection rate (KIP-612).
 
-Kafka stops accepting for a while, and what connects meanwhile waits in the kernel's queue. Here the
-connection is accepted, and nothing of it is read until its turn comes: its client sees the same.
+Kafka stops accepting for a while, and new connections wait in the kernel's queue. Barnabas accepts
+such a connection, but serves none of its requests until the rate allows it. To the client, both
+look the same.
 """
 
 from __future__ import annotations
@@ -17,8 +18,10 @@ if TYPE_CHECKING:
 
 
 class ConnectionRateLimiter:
-    """Lets connections begin one after the other, at the rates of the node and of the listener; an
-    address that has too many gets them closed, after a while."""
+    """Admits new connections in order, within the rates of the node and of the listener.
+
+    If a single address exceeds its connection rate, its connections are closed after a delay.
+    """
 
     __slots__ = ("_clock", "_head", "_limits", "_name", "_quotas", "_timer", "_waiting")
 
@@ -28,12 +31,12 @@ class ConnectionRateLimiter:
         self._quotas = quotas
         self._clock = clock
         self._waiting: dict[Connection, None] = {}
-        #: The one that counts already, and begins next.
+        #: The connection that is admitted next. It has already been counted against the rate.
         self._head: Connection | None = None
         self._timer: Timer | None = None
 
     def arrived(self, connection: Connection) -> str | None:
-        """A new connection: begins now or waits; says why it may do neither."""
+        """Admit a new connection, or make it wait. Returns a reason to refuse it if too many wait."""
         if self._timer is not None:
             if len(self._waiting) >= self._limits.queue():
                 return "too many connections wait for their turn (max.connection.creation.rate)"
@@ -49,7 +52,7 @@ class ConnectionRateLimiter:
         return None
 
     def left(self, connection: Connection) -> None:
-        """A connection is gone."""
+        """Forget a connection that has closed."""
         self._waiting.pop(connection, None)
         if self._head is connection:
             self._head = None
@@ -82,7 +85,7 @@ class ConnectionRateLimiter:
             self._name, connection.peer[0], self._clock.monotonic_ms()
         )
         if refused_ms:
-            # Close late, to slow down a client that reconnects at once.
+            # Delay the close, to slow down a client that reconnects immediately.
             connection.mute(None)
             self._clock.call_later(refused_ms, connection.close)
         else:

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 
 
 class CannotListen(OSError):
-    """A node can't listen somewhere; `filename` says where, since `bind` itself does not."""
+    """A listener cannot be opened. `filename` has its address, which `bind` does not report."""
 
 
 @contextmanager
 def opening(address: str) -> Iterator[None]:
-    """Have errors of the block name the address. Raises `CannotListen` for every `OSError`."""
+    """Turn any `OSError` in the block into a `CannotListen` that names `address`."""
     try:
         yield
     except OSError as error:

@@ -1,4 +1,4 @@
-"""One open listener: what its connections share."""
+"""`ListenerContext`: the state that all connections of one open listener share."""
 
 from __future__ import annotations
 
@@ -31,8 +31,9 @@ log = logging.getLogger("barnabas.server")
 
 _LOGIN: Final = keys("ApiVersions", "SaslHandshake", "SaslAuthenticate")
 _LENGTH: Final = Struct(">h")
-#: The client ids of brokers, ours and Kafka's. They claim the replica class with the first small
-#: request, before a large Fetch could wait for the clients' memory.
+#: Matches the client ids of Barnabas's and Kafka's brokers. Such a connection is promoted to the
+#: replica traffic class at its first small request, so that a large Fetch never waits for the
+#: clients' memory.
 _NODE_CLIENT_ID: Final = re.compile(r"broker-\d+-")
 
 
@@ -65,10 +66,10 @@ class ListenerContext:
         self.security: ListenerSecurity | None = None
         self.principal = principal
         self.max_request_bytes = max_request_bytes
-        #: By traffic class.
+        #: The memory budget of each traffic class.
         self.budgets = budgets
         self.may_act_as_node = may_act_as_node
-        #: Whether requests are read. Until then clients connect and wait.
+        #: Whether requests are served. Until then, clients can connect but have to wait.
         self.serving = False
         self.when_serving: list[Callable[[], None]] = []
         self.scheduler = scheduler
@@ -78,12 +79,13 @@ class ListenerContext:
         self.now_ns = clock.monotonic_ns
         self.scratch = memoryview(bytearray(SCRATCH_BYTES))
         self.connections: dict[Connection, None] = {}
-        #: Those that are not read because their clients have used up a quota.
+        #: The connections that are not being read, because of a quota or the connection rate.
         self.muted: dict[Connection, None] = {}
         self.socket: Socket | None = None
-        #: Counts sweeps. Connections record it when they receive data.
+        #: The number of calls of `sweep`, used as a coarse clock. A connection records it when it
+        #: is active.
         self.tick = 0
-        #: Connections so far, and those that were closed because they were silent.
+        #: The number of connections accepted so far, and of those that were closed for being idle.
         self.accepted = self.expired = 0
         self._limits = limits
         self._acceptance = ConnectionRateLimiter(name, limits, quotas, clock)
@@ -91,7 +93,7 @@ class ListenerContext:
         self._unsupported_api_versions = unsupported_api_versions
 
     def serve(self) -> None:
-        """Read requests, those of clients that came early first."""
+        """Start serving requests, beginning with the clients that have connected and are waiting."""
         if self.security is not None and not self.serving:
             self.security.warn_of_no_users()
         self.serving = True
@@ -113,13 +115,17 @@ class ListenerContext:
         return refusal or self._acceptance.arrived(connection)
 
     def lost(self, connection: Connection) -> None:
-        """A client is gone."""
+        """Unregister a connection whose socket has closed."""
         self.connections.pop(connection, None)
         self._limits.leave(self.name, connection.peer[0])
         self._acceptance.left(connection)
 
     def unknown(self, api_key: int, api_version: int) -> ApiRoute:
-        """ApiVersions of any version is answered; everything else closes the connection."""
+        """Return the route for an API or version that this listener does not serve.
+
+        ApiVersions gets a response in any version. Everything else raises `ProtocolError`, which
+        closes the connection.
+        """
         if api_key == API_VERSIONS:
             return self._unsupported_api_versions
         raise ProtocolError(f"API {api_key} version {api_version} is not served on {self.name}")
@@ -136,8 +142,12 @@ class ListenerContext:
         return 4 + header.end
 
     def sweep(self, idle_ticks: int) -> None:
-        """Close connections that were silent for `idle_ticks` sweeps (never, if negative) and wait
-        for nothing, and those that hold memory which others need."""
+        """Close idle connections, and those that hold memory which others need. Called
+        periodically.
+
+        A connection is idle if it was inactive for `idle_ticks` sweeps and has no request in
+        progress. A negative `idle_ticks` turns that check off.
+        """
         self.tick += 1
         horizon = self.tick - idle_ticks
         if idle_ticks >= 0 and horizon > 0:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Mute:
-    """Unmutes a connection when its time is over. Without `last`, the caller must unmute it."""
+    """The timer that unmutes a connection. It runs only once `last` has set a duration."""
 
     __slots__ = ("_clock", "_connection", "_timer", "_until_ms")
 
@@ -42,7 +42,7 @@ class Mute:
             self._connection.unmute()
 
     def cancel(self) -> None:
-        """The connection is gone."""
+        """Stop the timer, because the connection was unmuted or has closed."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""A frame that has not fully arrived. Its buffer grows with the bytes received."""
+"""`PartialFrame`: the buffer for a request that has not fully arrived."""
 
 from __future__ import annotations
 
@@ -26,9 +26,11 @@ NO_MEMORY: Final = "the node is out of memory for a request buffer of %d bytes"
 
 
 class PartialFrame:
-    """Grows by doubling, within the node's budget, so a large declared size alone costs nothing.
+    """A frame (a request with its size in front) of which only the first bytes have arrived.
 
-    The connection is paused while the frame is `starved`. It is a `memory_budget.Reader`.
+    The buffer doubles as bytes arrive, within the node's memory budget. So a large declared size
+    alone costs nothing. The frame is `starved` while its buffer is full and the budget allows no
+    more, and its connection is then paused. It is a `memory_budget.FrameReader`.
     """
 
     __slots__ = (
@@ -46,16 +48,16 @@ class PartialFrame:
     def __init__(
         self, connection: Connection, memory: MemoryBudget, start: Buffer, trusted: int, tick: int
     ) -> None:
-        """Begin with the bytes of `start`. Up to `trusted` bytes are allocated before they
-        arrive."""
+        """Begin with the bytes of `start`. Up to `trusted` bytes may be allocated in advance."""
         self._connection = connection
         self._memory = memory
         self.data = bytearray()
         self.filled = have = len(start)
         self.starved = False
-        #: Bytes for which its connection waits before it is read (`Transport.expect`).
+        #: The bytes that must arrive before the connection is read again (`Transport.expect`).
         self.expected = 1
-        # Since when it grows, and how much of it was there then.
+        # The tick from which `crawls` measures the frame's progress, and the bytes that it had
+        # then.
         self._mark_tick, self._mark_filled = tick, have
         capacity = 4 + FRAME_FIRST_BYTES
         if have >= 4:
@@ -68,31 +70,32 @@ class PartialFrame:
         try:
             self._resize()
         except MemoryError:
-            self.release()  # the connection does not know this frame yet
+            self.release()  # the connection cannot, since it has no reference to this frame yet
             raise ProtocolError(NO_MEMORY % self._capacity) from None
         memoryview(self.data)[:have] = start
         self.starved = have == capacity
 
     @property
     def size(self) -> int:
-        """The promised size without the prefix; -1 while that is not known."""
+        """The size that the frame declares, without the size prefix. -1 until that has arrived."""
         return int(_SIZE.unpack_from(self.data)[0]) if self.filled >= 4 else -1
 
     def space(self) -> memoryview:
-        """Where the next bytes go."""
+        """The part of the buffer that the next read should fill."""
         if self.filled == self._capacity:
-            self._grow(self.wanted)  # starved, but the loop delivers data anyway
+            self._grow(self.wanted)  # starved, but the event loop delivers data anyway
         if self._capacity > len(self.data):
             try:
                 self._resize()
-            except MemoryError:  # the loop closes the connection, and uvloop does not log why
+            except MemoryError:
+                # The event loop closes the connection, and uvloop does not log why.
                 peer = self._connection.peer[:2]
                 log.error("closing connection from %s:%s: %s", *peer, NO_MEMORY % self._capacity)
                 raise
         return memoryview(self.data)[self.filled : self.filled + READ_BYTES]
 
     def extend(self) -> None:
-        """There is no space left: make some, or starve."""
+        """Grow the full buffer, or become `starved` if the memory budget does not allow that."""
         if self._memory.may_grow(self, self.wanted):
             self._grow(self.wanted)
         else:
@@ -100,7 +103,7 @@ class PartialFrame:
 
     @property
     def wanted(self) -> int:
-        """Bytes by which it should grow."""
+        """The number of bytes by which the buffer should grow next."""
         return 4 + min(self.size, 2 * self.filled) - self._capacity
 
     @property
@@ -109,7 +112,7 @@ class PartialFrame:
         return 4 + self.size - self.filled
 
     def granted(self) -> None:
-        """There is memory again."""
+        """Grow the buffer and resume reading, because the budget has granted the memory."""
         self.starved = False
         self._mark_tick, self._mark_filled = self._connection.tick, self.filled
         if self.filled == self._capacity:
@@ -117,34 +120,34 @@ class PartialFrame:
         self._connection.update_reading()
 
     def rest(self) -> None:
-        """Its connection is not read for a while: others may have the memory that it wants."""
+        """Stop waiting for memory while the connection is muted, so that other frames can get it."""
         self._memory.give_up(self)
 
     def go_on(self) -> None:
-        """Reading has resumed: ask for memory again."""
+        """Request memory again if the frame is starved, after the connection was unmuted."""
         if self.starved and self._memory.may_grow(self, self.wanted):
             self.granted()
 
     def crawls(self, tick: int) -> bool:
-        """Whether it is arriving too slowly to keep memory that others need."""
+        """Whether the frame is arriving too slowly to keep memory that others need."""
         ticks = tick - self._mark_tick
         arrived = self.filled - self._mark_filled
         return ticks >= FRAME_PATIENCE_TICKS and arrived < ticks * FRAME_LEAST_TICK_BYTES
 
     def release(self) -> None:
-        """It is whole, or never will be: its memory is no longer that of an unfinished frame."""
+        """Return the frame's memory to the budget, because the frame is complete or abandoned."""
         self._memory.used -= self._capacity
         self._memory.give_up(self)
 
     def _grow(self, more: int) -> None:
-        """Reserve `more` bytes. The resize waits for the next read: the loop still has a view."""
+        """Reserve `more` bytes. The resize waits for the next read, as the buffer is still in use."""
         self._capacity += more
         self._memory.used += more
 
     def _resize(self) -> None:
         try:
             self._memory.resize(self.data, self._capacity)
-        except BufferError:  # the loop still holds a view of the buffer
+        except BufferError:  # the event loop still holds a view of the buffer
             data = bytearray()
             self._memory.resize(data, self._capacity)
             memoryview(data)[: self.filled] = memoryview(self.data)[: self.filled]

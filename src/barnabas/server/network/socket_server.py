@@ -35,11 +35,11 @@ class Tables(Protocol):
     """Builds the dispatch table of a listener."""
 
     def __call__(self, *, controller: bool, inter_broker: bool) -> dict[tuple[int, int], ApiRoute]:
-        """The entries by API key and version."""
+        """Return the handlers' routes, by API key and version."""
 
 
 class RequestControls(NamedTuple):
-    """What admits and measures requests, on all listeners together."""
+    """The services that authorise, limit and measure requests. All listeners share them."""
 
     allowed: Authorization
     budgets: dict[int, MemoryBudget]
@@ -48,8 +48,11 @@ class RequestControls(NamedTuple):
 
 
 class SocketServer:
-    """Opens and closes listeners. As in Kafka, a running node opens added listener names and closes
-    removed ones; a changed address takes effect at the next start."""
+    """Opens and closes listeners.
+
+    As in Kafka, a running node opens listeners whose names are added, and closes those that are
+    removed. A changed address takes effect at the next start.
+    """
 
     def __init__(
         self,
@@ -69,7 +72,7 @@ class SocketServer:
         self._limits = ConnectionLimits(lambda: node.config, max_connections)
         self._unsupported = unsupported_api_versions
         self._addresses: dict[str, ListenerConfig] = {}
-        #: Listeners without authentication that the log has not named yet.
+        #: The listeners without authentication for which no warning has been logged yet.
         self._unprotected: list[str] = []
         self._serving = False
         self._following = self._changed = False
@@ -84,7 +87,7 @@ class SocketServer:
             self._warn_of_unprotected()
 
     async def open(self) -> None:
-        """Open the listeners that are not open yet; `serve` follows. Raises `CannotListen`."""
+        """Open the remaining listeners, whose clients wait until `serve`. Raises `CannotListen`."""
         for endpoint in list(self._new()):
             with opening(str(endpoint)):
                 await self._open(endpoint, self._tables)
@@ -92,16 +95,17 @@ class SocketServer:
         self._log_nat_hint()
 
     async def open_extra(self, name: str, tables: Tables) -> ListenerContext:
-        """Open an extra, unconfigured listener on a free port, with the host and security of the
-        first listener and the handlers of `tables`. Raises `OSError`.
+        """Open an extra listener that is not in the configuration, on a free port. Raises
+        `OSError`.
 
-        Raises `OSError`.
+        It has the host and the security settings of the first listener, and the handlers of
+        `tables`.
         """
         first = self._node.config.listeners[0]
         return await self._open(first._replace(name=name, port=0), tables, first.name)
 
     def serve(self) -> None:
-        """Read requests, from now on also of listeners that are opened later."""
+        """Start serving requests on all listeners, including any that are opened later."""
         self._serving = True
         for context in self.opened:
             context.serve()
@@ -109,7 +113,7 @@ class SocketServer:
     def advertised(self, hostname: str, *, controller: bool) -> list[Endpoint]:
         """The advertised endpoints, with the ports that are really bound.
 
-        `hostname` stands for a listener that is bound to every address of the machine.
+        `hostname` is used as the host of a listener that is bound to all addresses.
         """
         config = self._node.config
         advertised = config.advertised_listeners or config.listeners
@@ -126,14 +130,14 @@ class SocketServer:
         ]
 
     def sweep(self, idle_ticks: int) -> None:
-        """One sweep over all connections (see `ListenerContext.sweep`)."""
+        """Run the periodic check of all connections (`ListenerContext.sweep`)."""
         muted_bytes = sum(m.held for context in self.opened for m in context.muted)
         self._controls.budgets[CLIENT].set_apart(muted_bytes)
         for context in self.opened:
             context.sweep(idle_ticks)
 
     def close(self) -> None:
-        """Close every listener and all connections, for good."""
+        """Close every listener and all connections, permanently."""
         self._closed = True
         for context in self.opened:
             context.close()
@@ -154,7 +158,7 @@ class SocketServer:
             if advertised.everywhere and advertised.name in bound:
                 log.info(
                     "listener %s: clients are told the address that they have reached; behind NAT "
-                    "or a mapped port, start with --advertise HOST:%d, as it is outside",
+                    "or a mapped port, start with --advertise HOST:%d, using the external host and port",
                     advertised.name,
                     advertised.port or bound[advertised.name],
                 )

@@ -1,8 +1,21 @@
-"""`DelayedFetch`: one Fetch, which reads what is there or waits until there is enough.
+"""`DelayedFetch`: one Fetch, which returns the available records or waits until there are enough.
 
-A fetch always works on a session. A request without one gets a session without an id, so there is one
-way to read and one way to wait. Consumers read up to the high watermark or the last stable offset;
-followers read up to the written end, and their offsets move the high watermark.
+Consumers read up to the high watermark or the last stable offset. Followers read everything that
+has been written, and their fetch offsets move the high watermark.
+
+A fetch always works on a `FetchSession`. A request without a session gets one that has no id, so
+that there is only one way to read and one way to wait.
+
+`look` makes one pass over the session's dirty partitions, which are those that may have changed. It
+reads recent records from the log's tail in memory (`datapath/log/tail.py`). The result of a pass, a
+`Look`, decides what happens next:
+
+* Some logs are not open yet (`closed`): a task opens them.
+* Some records are not in the page cache (`cold`): a task reads them on the executor. `reading` is
+  set while either task runs, and changes to partitions then start no new pass.
+* There are enough records, or an error to report (`enough`): `finish` builds the response.
+* Otherwise the fetch is parked. A change to a partition can start another pass, and the end of
+  `max_wait_ms` starts the last one.
 """
 
 from __future__ import annotations
@@ -54,7 +67,7 @@ _NONE: Final = ErrorCode.NONE
 
 @final
 class DelayedFetch:
-    """Reads for one request; parked until data arrives, something changes or time is over."""
+    """Reads the partitions of one Fetch, and waits for records if there are too few."""
 
     __slots__ = (
         "_crowded",
@@ -110,24 +123,26 @@ class DelayedFetch:
             self.response_bytes = broker.quotas.fetch_bytes(request, self.response_bytes)
         self._min_bytes = min(min_bytes, self.response_bytes)
         self._follower = follower
-        #: The consumer's rack, if it is to be sent to the closest replica.
+        #: The consumer's rack, if the consumer should be redirected to the closest replica.
         self._rack = rack if follower is None and not debugging else ""
-        #: What the response says of partitions without records, unless they change until then.
+        #: The results for partitions without records. A later pass overrides a result if its
+        #: partition changes before the response is built.
         self._idle: dict[FetchPartition, FetchResult] = {}
-        #: For one look: which topics it may read, and whether the memory for responses is used up.
+        #: Valid for one pass: which topics the client may read, and whether the node's memory for
+        #: responses is used up.
         self._rights: dict[str, bool] = {}
         self._crowded = False
         self._timer: Timer | None = None
         self._scheduled = False
         self.reading = False
         self.finished = False
-        #: Counts among the parked fetches without a session.
+        #: Whether this fetch counts against the limit on parked fetches without a session.
         self._parked_sessionless = False
 
-    # -- the way of a fetch ----------------------------------------------------------------------
+    # -- life cycle ------------------------------------------------------------------------------
 
     def start(self, max_wait_ms: int) -> Payload | None:
-        """Answer at once when there is reason to, else park."""
+        """Make the first pass. Returns the response, or None if the fetch has to wait."""
         if self._follower is not None:
             max_wait_ms = self.broker.replication.max_wait_ms(self._follower.id, max_wait_ms)
         look = self.look()
@@ -155,14 +170,18 @@ class DelayedFetch:
         return None
 
     def _may_park(self) -> bool:
-        """A sessionless fetch holds its partitions while it waits, so their total is limited."""
+        """Whether the fetch may wait for records.
+
+        A fetch without a session keeps its partitions in memory while it waits, so the node limits
+        the total number of such partitions.
+        """
         if self._parked_sessionless or self.session_id != NO_SESSION:
             return True
         self._parked_sessionless = self.broker.sessions.park(self.session)
         return self._parked_sessionless
 
     def _wake(self) -> None:
-        """Something changed: look again at the end of this turn of the loop, once for all changes."""
+        """Schedule another pass because a partition changed. Several changes share one pass."""
         if not self._scheduled:
             self._scheduled = True
             meter = self.request.connection.responses.meter
@@ -174,7 +193,7 @@ class DelayedFetch:
         self._scheduled = False
         if self.finished or self.reading:
             return
-        # A follower's offsets count only once they are looked at.
+        # A follower always gets a pass, because only a pass records its fetch offsets.
         if self._min_bytes <= 1 or self._follower is not None or self._enough_waiting():
             self._answer(self.look(), late=False)
 
@@ -197,7 +216,7 @@ class DelayedFetch:
         self.broker.spawn(read_cold(self, look), self.request)
 
     def finish(self, look: Look) -> Payload:
-        """Build the response from the results."""
+        """Stop waiting, and build the response from the results of the last pass."""
         self.cancel()
         session, connection = self.session, self.request.connection
         included = looked_at = look.results
@@ -237,8 +256,11 @@ class DelayedFetch:
         )
 
     def charge(self, results: list[FetchResult]) -> Payload | None:
-        """Charge the results to the quota. A throttled client gets an empty response, and no result
-        counts as sent. After a full fetch its next request starts a new session."""
+        """Charge the results to the client's quota. Returns an empty response if it is throttled.
+
+        No result then counts as sent, so the next fetch returns the same data. If this was a full
+        fetch, its session is closed and the client's next request starts a new one.
+        """
         throttle_ms = 0
         if self._follower is None:
             throttle_ms = self.broker.quotas.fetched(self.request, about_size(results))
@@ -261,9 +283,9 @@ class DelayedFetch:
         )
 
     def cancel(self) -> None:
-        """Stop waiting: answered, or the client is gone."""
+        """Stop waiting, because the fetch is being answered or the client has disconnected."""
         self.finished = True
-        if self.session.waiter == self._wake:  # else the client has another fetch parked by now
+        if self.session.waiter == self._wake:  # otherwise a newer fetch waits on this session
             self.session.waiter = self.session.hurry = None
         if self._timer is not None:
             self._timer.cancel()
@@ -282,7 +304,7 @@ class DelayedFetch:
         self.broker.call_soon(self._time_over)
 
     def abandon(self) -> None:
-        """The client is gone."""
+        """Give up the fetch, because the client has disconnected."""
         self.cancel()
         if self.session_id == 0:
             self.session.close()
@@ -290,10 +312,11 @@ class DelayedFetch:
     # -- reading ---------------------------------------------------------------------------------
 
     def _enough_waiting(self) -> bool:
-        """Whether `min_bytes` are there, or cannot be counted without reading.
+        """Whether `min_bytes` are available. Also true if only a pass can find that out.
 
-        As in Kafka, what counts is what is there, up to each partition's limit. A response can have
-        less: a read ends with its segment, and a batch may not fit into the rest of the response.
+        As in Kafka, all available bytes count, up to each partition's limit. The response can still
+        be smaller, because a read stops at the end of a segment, and a batch may not fit into the
+        rest of the response.
         """
         total = 0
         for partition in self.session.dirty:
@@ -321,6 +344,7 @@ class DelayedFetch:
         return False
 
     def _upper(self, hosted: HostedPartition) -> int:
+        """The offset up to which this fetch may read the partition."""
         if self._follower is not None:
             return hosted.log.written_offset
         if self.committed_only:
@@ -328,8 +352,10 @@ class DelayedFetch:
         return hosted.replica.high_watermark
 
     def look(self) -> Look:
-        """Read the partitions that may have something. One that has no records is not looked at again
-        until it changes."""
+        """Make one pass over the session's dirty partitions, and read their records.
+
+        A partition without records leaves the dirty set, so it is skipped until it changes.
+        """
         session, follower = self.session, self._follower
         look = Look()
         session.looks += 1
@@ -382,14 +408,18 @@ class DelayedFetch:
         return look
 
     def _not_here(self, partition: FetchPartition, error: ErrorCode) -> FetchResult:
-        """Kafka sends an empty aborted list for some errors, and null for the others."""
+        """The result for a partition that cannot be read on this node.
+
+        As in Kafka, the list of aborted transactions is empty for some errors and null for the
+        others.
+        """
         aborted = () if error in NOT_READ else None
         return FetchResult(
             partition, error, aborted=aborted, leader=self._known_leader(partition, error)
         )
 
     def _known_leader(self, partition: FetchPartition, error: ErrorCode) -> tuple[int, int] | None:
-        """The leader hint for a partition that is not here (KIP-951)."""
+        """The leader's id and epoch, as a hint for a partition that is not on this node (KIP-951)."""
         if error is not ErrorCode.NOT_LEADER_OR_FOLLOWER or self.version < LEADERS_FROM:
             return None
         known = self.broker.image.topics.partition(partition.topic or "", partition.index)
@@ -438,7 +468,12 @@ class DelayedFetch:
         )
 
     def _holds_back(self, look: Look, hosted: HostedPartition, result: FetchResult) -> bool:
-        """Whether the reader gets no records: it is throttled, or is sent to another replica."""
+        """Whether to withhold a partition's records from a throttled follower or a redirected
+        consumer.
+
+        Also sets `look.enough` if the response should not wait: for a redirect, or because the
+        follower has to learn a new log start or high watermark.
+        """
         follower, wanted = self._follower, result.partition
         if follower is not None:
             if result.log_start_offset > wanted.log_start_offset >= 0 or (
@@ -457,7 +492,7 @@ class DelayedFetch:
     def _read(
         self, look: Look, hosted: HostedPartition, result: FetchResult, upper: int
     ) -> FetchResult:
-        """Add the records below `upper`; notes in `look` what has to be read on the executor."""
+        """Add the records below `upper` to the result. Reads that would block go into `look.cold`."""
         partition, log = result.partition, hosted.log
         most, budget = partition.max_bytes, self.response_bytes - look.taken
         first = not look.taken and not look.cold
@@ -477,7 +512,7 @@ class DelayedFetch:
         return read_stored(self, look, hosted, result, upper, most, first)
 
     def _find(self, partition: FetchPartition) -> Found:
-        """The partition's replica here, or why it cannot be read."""
+        """Return the partition's local replica, an error code, or None if its log is not open yet."""
         broker = self.broker
         hosted = partition.hosted
         if hosted is None or hosted.gone:
@@ -491,7 +526,8 @@ class DelayedFetch:
             elif name is None:
                 return ErrorCode.UNKNOWN_TOPIC_ID
             if not self._may_read(name or ""):
-                # Checked first, so that an unauthorized client cannot learn whether it exists.
+                # Check this first, so that an unauthorised client cannot learn whether the topic
+                # exists.
                 partition.bind(None)
                 return ErrorCode.TOPIC_AUTHORIZATION_FAILED
             found = broker.partitions.get(name or "", partition.index)
@@ -509,7 +545,9 @@ class DelayedFetch:
         return hosted
 
     def _may_read(self, topic: str) -> bool:
-        """A follower has shown ClusterAction, and needs no more."""
+        """Whether the client may read a topic. A follower has already passed the ClusterAction
+        check.
+        """
         may = self._rights.get(topic)
         if may is None:
             allowed, request = self.broker.allowed, self.request
@@ -522,7 +560,11 @@ class DelayedFetch:
         return may
 
     def _check_reader(self, hosted: HostedPartition, partition: FetchPartition) -> ErrorCode:
-        """Followers read from the leader; consumers from v11 on also from an in-sync follower."""
+        """Check that this replica may serve the client, and return the error if it may not.
+
+        Followers must read from the leader. From Fetch v11 on, consumers may also read from an
+        in-sync follower.
+        """
         replica, follower = hosted.replica, self._follower
         if self._debugging and hosted.log.access.serves:
             return _NONE
@@ -543,7 +585,7 @@ class DelayedFetch:
         return _NONE
 
     def _settle(self, results: list[FetchResult]) -> list[FetchResult]:
-        """Record the offsets sent, and return the results that an incremental response has."""
+        """Record the results as sent, and return those that belong in an incremental response."""
         session, follower = self.session, self._follower
         included: list[FetchResult] = []
         for result in results:
@@ -578,7 +620,7 @@ def _in_tail(log: Log, offset: int) -> bool:
 
 
 def _bytes_waiting(log: Log, offset: int, upper: int) -> int | None:
-    """`bytes_between`, which is only asked about offsets that are not in memory."""
+    """Like `bytes_between`, but without a call to plain Python if the offset is in the log's tail."""
     if log.log_start_offset <= offset <= log.written_offset and log.access.serves:
         if offset == upper:
             return 0
@@ -588,7 +630,10 @@ def _bytes_waiting(log: Log, offset: int, upper: int) -> int | None:
 
 
 def _in_order(session: FetchSession, found: dict[FetchPartition, FetchResult]) -> list[FetchResult]:
-    """For a full response: what was `found` of each partition, or else its last answer."""
+    """The results for a full response, in the session's order.
+
+    A partition that is not in `found` is unchanged, and repeats its result from the last response.
+    """
     results: list[FetchResult] = []
     for partition in session.partitions.values():
         result = found.get(partition) or partition.idle
@@ -598,7 +643,7 @@ def _in_order(session: FetchSession, found: dict[FetchPartition, FetchResult]) -
 
 
 def _is_up_to_date(hosted: HostedPartition, partition: FetchPartition) -> bool:
-    """Whether a consumer is at the leader's end, and knows all that a response could tell it."""
+    """Whether a consumer has read to the leader's high watermark, and has nothing else to learn."""
     replica = hosted.replica
     return (
         partition.offset == replica.high_watermark == partition.high_watermark

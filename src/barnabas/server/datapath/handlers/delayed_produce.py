@@ -1,7 +1,40 @@
-"""`DelayedProduce`: takes a Produce through its steps, and answers when the slowest partition is done.
+"""`DelayedProduce`: appends the batches of one Produce, and decides when to acknowledge them.
 
-The steps are `find`, `begin_transaction`, `append` and `complete`. For most requests they follow each
-other at once. `handlers/produce.py` puts in the waits that the others need.
+A request takes four steps. Usually all four run in one call. If a step has to wait, for example for
+a log to open, `server/handlers/produce.py` runs the remaining steps in a task.
+
+1. `find` looks up the partitions and checks the client's permissions.
+2. `begin_transaction` selects the batches that the transaction coordinator has to verify.
+3. `append` checks each batch and appends it in memory. `settle` then makes the request wait at the
+   batch's partition.
+4. `complete` responds if there is nothing to wait for. Otherwise the last call of `reached` does.
+
+When a batch is acknowledged depends on `acks` and on the topic's `barnabas.ack.mode`. "Written"
+means that the batch is in the journal or a segment file, and survives a crash of the process.
+"Synced" means that it also survives a power cut.
+
+| acks | synced mode (the default)              | page-cache mode                         |
+|------|----------------------------------------|-----------------------------------------|
+| 0    | never: there is no response            | never: there is no response             |
+| 1    | the leader has written it              | the leader has written it               |
+| all  | every in-sync replica has synced it    | every in-sync replica has written it    |
+
+With acks=all the request simply waits for the high watermark. The mode decides what the high
+watermark counts (`datapath/replicas/partition.py`).
+
+With acks=1 there are two exceptions. With `flush.messages=1` the leader must also have synced the
+batch, as in Kafka. And a leader that may have been replaced (`datapath/state/lease.py`) also waits
+for the high watermark, because its successor would truncate records that only the old leader has.
+
+A duplicate batch is not appended again. It waits for the offsets of the original in the same way.
+
+A wait fails if the request's timeout passes, if this node stops leading the partition, or if the
+partition is deleted or goes offline. The append is not undone, so such a batch may still become
+visible to consumers.
+
+Invariant: `waiting` is the number of unfinished waits, plus one until `complete` is called. The
+extra count keeps a fast partition from triggering the response while others are still being
+appended.
 """
 
 from __future__ import annotations
@@ -31,7 +64,7 @@ if TYPE_CHECKING:
 ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
 ADMIN_CLIENT_ID: Final = "__admin_client"
-#: Produce from which a write adds its partition to the transaction (KIP-890).
+#: The first Produce version in which a write adds its partition to the transaction (KIP-890).
 ADDS_FROM: Final = 12
 
 WITHOUT_START: Final = {
@@ -51,7 +84,7 @@ _UNKNOWN: Final = Appended(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 @final
 class DelayedProduce:
-    """One Produce. It is the `Waiter` at each of its partitions."""
+    """One Produce request in progress. It is the `Waiter` at each partition that it waits for."""
 
     __slots__ = (
         "acks",
@@ -71,21 +104,21 @@ class DelayedProduce:
         self.request = request
         self.produced = produced
         self.acks = produced.acks
-        #: Of all topics.
+        #: The batches of all topics in the request.
         self.batches: list[ProducedBatch] = []
         for topic in produced.topics:
             self.batches.extend(topic.batches)
         coarse_ms: int = broker.context.coarse_ms
         self.deadline_ms = coarse_ms + produced.timeout_ms
         self.failed = False
-        #: The offsets that are not safe yet, and one until `complete`.
+        #: The number of batches that wait for their acknowledgement, plus one until `complete`.
         self.waiting = 1
-        #: The partitions that failed after the append.
+        #: The errors of partitions that failed after the append, for example by a timeout.
         self.late: dict[HostedPartition, ErrorCode] | None = None
         self.throttle_ms = 0
 
     def prepare(self) -> bool:
-        """Take the steps before `append`. False if one of them has to wait."""
+        """Run the steps before `append`. Returns False if one of them has to wait."""
         topics, ready = self.broker.metadata.image.topics, True
         for topic in self.produced.topics:
             if self.find(topics, topic):
@@ -95,7 +128,10 @@ class DelayedProduce:
     # -- finding ---------------------------------------------------------------------------------
 
     def find(self, topics: TopicsImage, topic: ProducedTopic) -> list[tuple[str, int]]:
-        """Find or refuse the partitions of one topic. Returns those that have to be opened first."""
+        """Look up the partition of each batch of a topic, or refuse the batch.
+
+        Returns the partitions whose logs have to be opened first.
+        """
         name, refusal = self._authorize(topics, topic.key)
         unopened: list[tuple[str, int]] = []
         partitions = self.broker.partitions
@@ -120,7 +156,11 @@ class DelayedProduce:
         return unopened
 
     def _authorize(self, topics: TopicsImage, key: str | bytes) -> tuple[str, Appended | None]:
-        """Return the topic's name ("" if writing is denied) and its partitions' error, if any."""
+        """Check that the client may write to a topic, which `key` gives by name or id.
+
+        Returns the topic's name, and the error for all of its partitions or None. The name is "" if
+        the id is unknown or the client is not authorised.
+        """
         request, allowed = self.request, self.broker.allowed
         if isinstance(key, str):
             name, topic = key, topics.by_name.get(key)
@@ -140,15 +180,21 @@ class DelayedProduce:
         return name, None
 
     def waits_for_disk(self) -> bool:
-        """Whether the disk has to catch up first. Kafka's handler threads block in the write instead."""
+        """Whether the request has to wait because too many bytes are queued for a slow disk.
+
+        Kafka gets the same backpressure from handler threads that block in the write.
+        """
         for batch in self.batches:
             if batch.hosted is not None and batch.hosted.log.sync.busy:
                 return bool(self.broker.writer.full)
         return False
 
     def begin_transaction(self) -> list[ProducedBatch]:
-        """Authorize the request's transaction, if it has one, and guard the partitions at which that is
-        not open yet. Returns their batches: the coordinator has to be asked about them."""
+        """Authorise the request's transaction, and return the batches that need verification.
+
+        These are the batches for partitions where the transaction is not open yet. Each gets a
+        verification guard (KIP-890), and the caller verifies them with the coordinator.
+        """
         batches = [batch for batch in self.batches if batch.transactional]
         if not batches:
             return batches
@@ -189,7 +235,7 @@ class DelayedProduce:
     # -- appending -------------------------------------------------------------------------------
 
     def append(self) -> list[ProducedBatch]:
-        """Check and append the batches. Returns those whose check would hold the loop for too long."""
+        """Check and append the batches. Returns those whose check is too slow for the event loop."""
         broker, version = self.broker, self.request.api_version
         appending: Appending = broker.appending
         now_ms: int = broker.checked_clock.wall_ms()
@@ -207,7 +253,10 @@ class DelayedProduce:
         return left
 
     def settle(self, hosted: HostedPartition, batch: ProducedBatch) -> None:
-        """Take the result of an append, before the partition can change its leader."""
+        """Handle the result of an append: refuse the batch, or wait for it as `acks` requires.
+
+        Call this directly after the append, before the partition's leader can change.
+        """
         end = batch.end_offset
         if batch.refusal is not None:
             self.refuse(batch, batch.refusal)
@@ -222,7 +271,7 @@ class DelayedProduce:
             hosted.wait_local(end, self)
 
     def refuse(self, batch: ProducedBatch, refusal: Appended) -> None:
-        """Append nothing of a batch."""
+        """Mark a batch as refused, so that the response has this error for its partition."""
         hosted, error = batch.hosted, refusal.error
         if hosted is not None:
             counters = hosted.counters
@@ -244,9 +293,10 @@ class DelayedProduce:
     # -- answering -------------------------------------------------------------------------------
 
     def complete(self) -> Payload | None:
-        """Every batch is settled or refused: respond now or later.
+        """Respond if no batch still waits. Call it after every batch has been settled or refused.
 
-        With acks=0 there is no response, and a failure closes the connection.
+        Returns the response, or None if it is sent later. With acks=0 there is no response, and a
+        failure closes the connection.
         """
         broker, request = self.broker, self.request
         if broker.quotas.active:
@@ -269,7 +319,7 @@ class DelayedProduce:
         return None
 
     def reached(self, hosted: HostedPartition, error: ErrorCode) -> None:
-        """Record that one partition's append is acknowledged or has failed."""
+        """End the wait at one partition, with or without an error. The last one sends the response."""
         if error is not _NONE:
             late = self.late or {}
             late[hosted], self.late, self.failed = error, late, True

@@ -40,7 +40,7 @@ _CLUSTER_ACTION: Final = Operation.CLUSTER_ACTION
 
 
 def serve_fetch(broker: Broker, request: Request, wanted: WantedFetch) -> Payload | None:
-    """The response, or None if the fetch waits for records or for the disk."""
+    """Start a Fetch. Returns the response, or None if the fetch waits for records or the disk."""
     connection, replica_id = request.connection, wanted.replica_id
     if connection.responses.large:
         connection.responses.look()
@@ -81,9 +81,11 @@ def serve_fetch(broker: Broker, request: Request, wanted: WantedFetch) -> Payloa
 def _session(
     broker: Broker, request: Request, wanted: WantedFetch, plain: bool
 ) -> FetchSession | ErrorCode:
-    """The session with the request's changes applied. It has no id if the client gets none.
+    """Return the request's session with its changes applied, or a session error.
 
-    `plain`: it is a consumer's, and no replica has to be chosen for it.
+    If the client gets no session from the cache, the result is a session without an id. Such a
+    session is kept for the connection's next Fetch only if `plain` is true, which means that the
+    client is a consumer and no closest replica has to be chosen for it.
     """
     sessions: FetchSessionCache = broker.sessions
     version, epoch, replica_id = (
@@ -130,8 +132,11 @@ def _session(
 def _put_again(
     broker: Broker, request: Request, session: FetchSession, listed: list[WantedPartition]
 ) -> None:
-    """Make a kept session list what the request does, in its order. A partition keeps its last answer
-    unless it has changed, or is asked for in another way."""
+    """Reuse the session that was kept from the connection's last Fetch for a new request.
+
+    Afterwards the session has exactly the request's partitions, in the request's order. A partition
+    keeps its last result unless it has changed, or the request has other parameters for it.
+    """
     known = session.partitions
     changed, session.dirty = session.dirty, {}
     if broker.allowed.enabled:
@@ -169,7 +174,7 @@ def _update(partition: FetchPartition, wanted: WantedPartition) -> None:
     partition.max_bytes = wanted.max_bytes
     epoch = wanted.leader_epoch
     if epoch > partition.leader_epoch:
-        partition.high_watermark = -1  # it may have ignored the last response
+        partition.high_watermark = -1  # the client may have ignored the last response
     partition.leader_epoch = epoch if epoch >= 0 else NO_LEADER_EPOCH
     partition.follower_log_start = wanted.log_start_offset
     partition.follower_committed = wanted.high_watermark
@@ -178,7 +183,7 @@ def _update(partition: FetchPartition, wanted: WantedPartition) -> None:
 
 
 def _refuse_follower(request: Request, wanted: WantedFetch) -> Payload:
-    """A follower without ClusterAction: every partition is refused."""
+    """Refuse every partition of a follower that lacks the ClusterAction permission."""
     results = _all(wanted, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     return encode(request.api_version, request.correlation_id, NO_SESSION, ErrorCode.NONE, results)
 

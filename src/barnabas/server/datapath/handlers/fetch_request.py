@@ -1,5 +1,8 @@
-"""Reads a Fetch request. What clients and brokers usually send is read here. The rest is declined:
-the generated codec decides about it, and says what is wrong."""
+"""A fast parser for the Fetch requests that clients and brokers usually send.
+
+It declines any other request. The caller then uses the generated codec, which either decodes the
+request or reports what is wrong with it.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,17 @@ from barnabas.server.datapath.replicas.fetch_sessions import (
     PartitionKey,
 )
 
-#: The most topics and partitions of a request that is read without a pause.
+#: The most topics and partitions that are parsed in one step. A larger request is declined, and is
+#: then decoded in time slices so that it does not block the event loop.
 AT_ONCE: Final = 4096
 _REPLICA_STATE_BYTES: Final = 13
 
 
 @final
 class WantedPartition:
-    """What a request says of one partition. A field that its version lacks has the default."""
+    """One partition of a Fetch request. Fields that the request's version lacks keep their
+    defaults.
+    """
 
     __slots__ = (
         "high_watermark",
@@ -38,7 +44,7 @@ class WantedPartition:
     )
 
     def __init__(self, topic: str | bytes, index: int) -> None:
-        #: Its name, or from v13 on its id.
+        #: The topic's name, or from v13 on its id.
         self.topic = topic
         self.index = index
         self.offset = self.max_bytes = 0
@@ -48,7 +54,7 @@ class WantedPartition:
 
 @final
 class WantedFetch:
-    """A Fetch request. A field that its version lacks has the default."""
+    """A parsed Fetch request. Fields that its version lacks keep their defaults."""
 
     __slots__ = (
         "forgotten",
@@ -77,7 +83,7 @@ class WantedFetch:
 
 
 def read_fetch(frame: bytes, pos: int, version: int) -> WantedFetch | None:
-    """The request at `pos` of a frame; None if it is malformed, unusual or very large."""
+    """Parse the request body at `pos`. Returns None if it is malformed, unusual or very large."""
     reader = Reader(frame, pos, version >= FLEXIBLE_FROM)
     try:
         fetch = _read(reader, version)
@@ -163,7 +169,7 @@ def _read_partition(reader: Reader, version: int, topic: str | bytes) -> WantedP
 
 
 def _tag(reader: Reader, tag: int, size: int) -> bool:
-    """Step into the next tagged field, if it has this number and size."""
+    """If the next tagged field has this tag and size, move to its content and return True."""
     found = reader.data[reader.pos] == tag and reader.data[reader.pos + 1] == size
     if found:
         reader.pos += 2

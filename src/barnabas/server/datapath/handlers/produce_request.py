@@ -1,5 +1,8 @@
-"""Reads a Produce request, and acknowledges it. What clients usually send is read here. The rest is
-declined: the generated codec decides about it, and says what is wrong."""
+"""A fast parser for the Produce requests that clients usually send, and their success response.
+
+The parser declines any other request. The caller then uses the generated codec, which either
+decodes the request or reports what is wrong with it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 
 FLEXIBLE_FROM: Final = 9
 IDS_FROM: Final = 13
-#: The most partitions that are handled without a pause.
+#: The most partitions that are handled in one step. A larger request is declined, and is then
+#: handled in time slices so that it does not block the event loop.
 MAX_PARTITIONS: Final = 1024
 
 
@@ -24,16 +28,17 @@ class ProducedTopic:
     __slots__ = ("batches", "head", "key")
 
     def __init__(self, key: str | bytes, head: bytes = b"") -> None:
-        #: Its name, or from v13 on its id.
+        #: The topic's name, or from v13 on its id.
         self.key = key
-        #: The request's bytes before its first partition, which the response repeats.
+        #: The request's bytes in front of this topic's first partition. The response has the same
+        #: bytes there, so `acknowledge` copies them.
         self.head = head
         self.batches: list[ProducedBatch] = []
 
 
 @final
 class Produced:
-    """A Produce request."""
+    """A parsed Produce request."""
 
     __slots__ = ("acks", "ordinary", "timeout_ms", "topics", "transactional_id")
 
@@ -42,12 +47,13 @@ class Produced:
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.topics: list[ProducedTopic] = []
-        #: `read_produce` has read it, so it is small enough for one step, and its topics have heads.
+        #: Whether `read_produce` parsed the request. If so, it is small enough to handle in one
+        #: step, and each of its topics has a `head`.
         self.ordinary = False
 
 
 def read_produce(frame: bytes, pos: int, version: int) -> Produced | None:
-    """The request at `pos` of a frame; None if it is malformed, unusual or very large."""
+    """Parse the request body at `pos`. Returns None if it is malformed, unusual or very large."""
     reader = Reader(frame, pos, version >= FLEXIBLE_FROM)
     try:
         produced = _read(reader, version >= IDS_FROM)
@@ -87,7 +93,7 @@ def _read(reader: Reader, by_id: bool) -> Produced:
 
 
 def acknowledge(version: int, correlation_id: int, produced: Produced, throttle_ms: int) -> bytes:
-    """The response to what `read_produce` has read, when no partition has failed."""
+    """Encode the response to a request from `read_produce` in which no partition has failed."""
     tags = b"\0" if version >= FLEXIBLE_FROM else b""
     no_errors = b"\1\0\0" if tags else b"\0\0\0\0\xff\xff" if version == 8 else b""
     out = BytesWriter()

@@ -1,8 +1,10 @@
 """Decides which operations may run on a log at the same time. Used on the event loop only.
 
-Long work announces itself with `begin` and `end`. All work asks `allows` before each step, and waits,
-skips the log or gives up if it is barred. A step that has begun on the executor is never interrupted:
-it holds the log's files (`LogWriter.hold`), and what bars it waits for that.
+A long operation registers itself with `begin` and `end`. Every operation calls `allows` before each
+of its steps. If the step is barred, the operation waits, skips the log or gives up.
+
+A step that is already running on the executor is never interrupted. It holds the log's files
+(`LogWriter.hold`), and a conflicting operation waits until they are released.
 """
 
 from __future__ import annotations
@@ -15,27 +17,27 @@ class Work(Enum):
     """The kinds of operation on a log."""
 
     TRUNCATE = auto()
-    """Cut its end off. This changes segments, epochs and producers on the executor."""
+    """Remove the end of the log. This changes segments, epochs and producers on the executor."""
     MOVE = auto()
-    """Copy it to another directory. Its files may only grow, or go."""
+    """Copy the log to another directory. Meanwhile its files may only grow or be deleted."""
     SWITCH = auto()
-    """The last step of a move, after which its files have other paths."""
+    """The last step of a move, after which the log's files have new paths."""
     REPAIR = auto()
-    """Get damaged segments back from other replicas."""
+    """Fetch damaged segments again from other replicas."""
     CLEAN = auto()
     """Compact closed segments."""
     SERVE = auto()
-    """Append, read, upload, or use its epochs and producers."""
+    """Append, read, upload, or use the log's epochs and producer state."""
     JOURNAL = auto()
-    """Leave batches in the journal of its directory, and write them to its segment later."""
+    """Write batches to the directory's journal first, and to the segment later."""
     REWRITE = auto()
     """The step of a repair that replaces segments."""
     RETAIN = auto()
-    """Delete its oldest segments."""
+    """Delete the oldest segments."""
     CHECKPOINT = auto()
-    """Write its recovery point, snapshots, epochs or manifest."""
+    """Write the log's recovery point, snapshots, epochs or manifest."""
     SCRUB = auto()
-    """Read its files to judge them."""
+    """Read the log's files to check them for damage."""
 
 
 BARRED_BY: Final[dict[Work, tuple[Work, ...]]] = {
@@ -51,26 +53,29 @@ BARRED_BY: Final[dict[Work, tuple[Work, ...]]] = {
     Work.CHECKPOINT: (Work.TRUNCATE, Work.SWITCH),
     Work.SCRUB: (Work.TRUNCATE, Work.SWITCH, Work.REPAIR),
 }
-"""Each kind of work yields only to kinds above it, so no two can wait for each other."""
+"""For each kind of work, the kinds that block it.
+
+A kind is blocked only by kinds that are listed above it, so no two can wait for each other.
+"""
 
 
 @final
 class LogAccess:
-    """The work that is under way on one log."""
+    """The operations that are in progress on one log."""
 
     __slots__ = ("_running", "journals", "serves")
 
     def __init__(self) -> None:
         self._running: tuple[Work, ...] = ()
-        #: `allows` for SERVE and JOURNAL, which the data path asks for each batch.
+        #: The cached results of `allows` for SERVE and JOURNAL, which are needed for each batch.
         self.serves = self.journals = True
 
     def allows(self, work: Work) -> bool:
-        """Whether `work` may begin, or go on."""
+        """Whether `work` may begin or continue."""
         return not any(each in BARRED_BY[work] for each in self._running)
 
     def begin(self, work: Work) -> None:
-        """Bar what conflicts with `work`, until `end`."""
+        """Register `work` as in progress, which blocks conflicting operations until `end`."""
         self._set((*self._running, work))
 
     def end(self, work: Work) -> None:

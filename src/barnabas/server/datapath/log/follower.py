@@ -32,12 +32,14 @@ class Overlap(Exception):
 
 
 def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, stop: int = -1) -> int:
-    """Append the whole batches between `start` and `stop` (or the end) of the response to a fetch that
-    was made in `leader_epoch`; returns their bytes.
+    """Append the complete batches in `data[start:stop]`, and return the number of bytes appended.
 
-    Batches of a later epoch are left out: the leader may have been truncated while it sent them.
-    Raises `Overlap` before anything is appended, `CorruptRecord` after appending the good batches
-    in front of a bad one, and `StorageError`.
+    `data` is the response to a fetch that was sent in `leader_epoch`. A `stop` of -1 means its end.
+    Batches of a later epoch are left out, because the leader may have been truncated while it sent
+    them.
+
+    Raises `Overlap` before anything is appended, `CorruptRecord` after appending the valid batches
+    in front of an invalid one, and `StorageError`.
     """
     at, stop = start, len(data) if stop < 0 else stop
     while size := _whole_batch(data, at, stop):
@@ -79,8 +81,11 @@ def _whole_batch(data: bytes, at: int, stop: int) -> int:
 
 
 def _confirms(data: bytes, at: int, stop: int, last_offset: int, epoch: int) -> bool:
-    """No checksum covers a batch's base offset and leader epoch, so the batch after it, at `at`, has to
-    confirm a jump in them, if the response has one."""
+    """Whether the next batch, at `at`, agrees with a jump in the offset or leader epoch before it.
+
+    No checksum covers these two fields, so a jump could be damage. If the response has no next
+    batch, the jump is accepted.
+    """
     if stop - at < layout.MAGIC_OFFSET:
         return True
     next_epoch = int(read_i32_be(data, at + layout.LEADER_EPOCH_OFFSET))

@@ -1,7 +1,38 @@
-"""`Journal`: writes, syncs and reuses the journal of one log directory. Used on the event loop only.
+"""`Journal`: writes, syncs and reuses the journal of one log directory.
 
-Its two files take turns. While one is filled, the other is retired: its batches are written to their
-segments, and synced there if they count as durable. Then it is made void, and may be overwritten.
+Syncing 100 files costs 10 times as much as syncing one. So the writer puts the small batches of all
+logs in a directory into one journal frame, which needs one write and one sync. The segments get the
+same bytes later. After a crash, the journal is copied into the segments before any log is opened.
+`server/log/journal.py` defines the format.
+
+A journal has two files that are used alternately. Each file goes through these states:
+
+| state    | fields                  | how it ends                                              |
+|----------|-------------------------|----------------------------------------------------------|
+| free     | `written` is empty      | the other file is full, and `append` switches files      |
+| filling  | it is `_files[0]`       | the next frame does not fit, and the other file is free  |
+| retiring | `retiring`              | its batches are in their segments, and are synced there  |
+| voiding  | `_to_void`, then a job  | its first frame is synced with the generation `VOID`     |
+
+The generation is a number in every frame that rises with each switch of files. It separates new
+frames from those left over from the file's last use. If a file only has batches of logs that are
+not synced (page-cache mode), it is free as soon as the segments have them.
+
+Invariants:
+
+* A file is overwritten only when no log depends on it any more. If one file is full and the other
+  is not free yet, `append` refuses, and the writer writes to the segments instead.
+* A journal sync raises a log's `durable_offset` only if the log has no unsynced write that bypassed
+  the journal (`SyncState.gaps`). Otherwise a power cut could leave a hole below that offset.
+* Entries name positions in segment files. So the journal is emptied (`clear`) before a log is
+  truncated, repaired, moved or deleted.
+* At most one job runs on the executor (`_busy`). A sync covers all frames written before it, so a
+  slower disk gets more frames for each sync.
+
+A guard directory next to the files (`names.JOURNAL_GUARD`) makes Kafka and older releases refuse
+the log directory, because they would not restore the journal.
+
+All methods run on the event loop.
 """
 
 from __future__ import annotations
@@ -24,8 +55,11 @@ Cleared = Callable[[OSError | None], None]
 
 
 def make_files(disk: Disk, directory: str) -> None:
-    """Both files are durable before the guard is made, so a start can tell that one is missing or
-    cut short. Blocks, unless they are there. Raises `OSError`."""
+    """Create the journal's files if they are missing, and sync them. Raises `OSError`.
+
+    This blocks unless both exist. They must be durable before the guard directory is created, so
+    that a start that finds the guard knows that a missing or short file is damage.
+    """
     paths = [f"{directory}/{name}" for name in names.JOURNALS]
     if not (paths := [path for path in paths if not disk.exists(path)]):
         return
@@ -43,13 +77,17 @@ def make_files(disk: Disk, directory: str) -> None:
 
 def _erase(file: File) -> None:
     file.pwritev(first_frame(), 0)
-    file.sync()  # it no longer vouches for its size
+    file.sync()  # before the truncation, since the old first frame recorded a larger size
     file.truncate(EMPTY_FRAME_BYTES)
 
 
 @final
 class _JournalFile:
-    """One of the two files, and the logs that depend on it."""
+    """One of the journal's two files, and the logs that depend on it.
+
+    `written` has the end offset of each log's batches in this file. `durable` has the same for the
+    logs that rely on the journal's syncs.
+    """
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -57,13 +95,13 @@ class _JournalFile:
         self.end = self.size = self.synced = self.synced_size = 0
         self.growth = GROWTH
         self.named = False
-        """The guard is durable."""
+        """Whether a job has synced the directory for this file, which makes the guard durable."""
         self.written: Ends = {}
         self.durable: Ends = {}
         self.retiring = False
 
     def free(self) -> None:
-        """No log depends on it any more."""
+        """Mark the file as reusable, because no log depends on it any more."""
         self.written, self.durable, self.retiring = {}, {}, False
         self.end = self.synced = 0
         self.growth = GROWTH
@@ -71,7 +109,10 @@ class _JournalFile:
 
 @final
 class Journal:
-    """Each file takes `capacity` bytes. No other job may delay those on `executor`."""
+    """The journal of one log directory. Each of its two files holds up to `capacity` bytes.
+
+    The syncs run on `executor`, which must have no other jobs that could delay them.
+    """
 
     def __init__(
         self,
@@ -89,7 +130,7 @@ class Journal:
         self._executor = executor
         self._syncer = syncer
         self._store = store
-        #: The first is being filled.
+        #: The first of the two files is the one that is being filled.
         self._files = [_JournalFile(f"{directory}/{name}") for name in names.JOURNALS]
         self._generation = generation
         self._unsynced: Ends = {}
@@ -101,10 +142,10 @@ class Journal:
         self._error: OSError | None = None
 
     def append(self, entries: bytes, written: Ends, durable: Ends) -> bool:
-        """Write one frame. Returns False if the journal is full. Raises `OSError`.
+        """Write one frame. Returns False if the journal is full or being cleared. Raises `OSError`.
 
-        The logs are then written up to the offsets in `written`. After the next `sync` they are
-        durable up to those in `durable`.
+        Afterwards the logs are written up to the offsets in `written`. After the next `sync` they
+        are durable up to the offsets in `durable`.
         """
         if self._to_clear:
             return False
@@ -142,10 +183,13 @@ class Journal:
         return True
 
     def _grow(self, file: _JournalFile, buffers: Sequence[Buffer], end: int) -> None:
-        """Write zeros after the frame, unless they take the last space, which a restart needs."""
+        """Write a frame that extends the file, with zeros after it to preallocate space.
+
+        If the disk is full, the zeros are left out, because a restart needs the remaining space.
+        """
         opened = self._pool.get(file.path)
         size = min(end + file.growth, self._capacity)
-        # Even after a failure it may hold this frame, which `clear` has to erase.
+        # Even if the write fails, the file may hold this frame, so `clear` has to erase it.
         file.size = max(file.size, EMPTY_FRAME_BYTES)
         try:
             opened.pwritev([*buffers, bytes(size - end)], file.end)
@@ -158,7 +202,7 @@ class Journal:
         file.size = size
 
     def sync(self) -> None:
-        """Begin a sync, unless one is running: the next begins when that ends."""
+        """Start a sync of the new frames. If a job is running, the sync starts when that job ends."""
         if self._unsynced and not self._busy and self._error is None:
             ends, self._unsynced = self._unsynced, {}
             files, self._unsynced_files = (
@@ -181,11 +225,12 @@ class Journal:
         self._go_on()
 
     def abandon(self, error: OSError) -> None:
-        """Begin no more work. The files stay as they are: they may hold the only copy."""
+        """Start no more work. The files are left as they are, since they may hold the only copy."""
         self._error = error
         self._answer_clears()
 
     def _synced(self, files: dict[_JournalFile, tuple[int, int]], ends: Ends) -> None:
+        """Record the synced size in each file's first frame, and raise the logs' durable offsets."""
         for file, (end, size) in files.items():
             file.synced = end
             if size > file.synced_size and self._error is None:
@@ -193,7 +238,7 @@ class Journal:
                     self._pool.get(file.path).pwritev(first_frame(file.generation, size), 0)
                     file.synced_size = size
                 except Exhausted:
-                    continue  # a smaller size is true as well
+                    continue  # the old, smaller size in the first frame is still a valid minimum
                 except OSError as error:
                     self._syncer.fail(self._directory, error)
         for log, offset in ends.items():
@@ -205,9 +250,13 @@ class Journal:
                     log.on_progress()
 
     def _retire(self, file: _JournalFile) -> None:
+        """Have a file's batches written to their segments and synced, so that it can be reused."""
+
         def retired() -> None:
             if file.durable and not self._to_clear:
-                self._to_void = file  # else it would look damaged when it is partly overwritten
+                # Mark the file as empty first. Otherwise it would look damaged after a crash, once
+                # it is partly overwritten.
+                self._to_void = file
             else:
                 file.free()
             self._go_on()
@@ -219,10 +268,11 @@ class Journal:
             )
 
     def _is_urgent(self) -> bool:
-        """Whether the retiring file has to be free soon."""
+        """Whether the retiring file is needed soon, for `clear` or because the other is half full."""
         return bool(self._to_clear) or 2 * self._files[0].end > self._capacity
 
     def _go_on(self) -> None:
+        """Start the next job, if none is running: void a retired file, sync, or finish a `clear`."""
         if self._to_void is not None and not self._busy and self._error is None:
             file, self._to_void = self._to_void, None
             file.generation = VOID
@@ -250,7 +300,10 @@ class Journal:
         then: Callable[[], None],
         change: Callable[[File], object] | None = None,
     ) -> None:
-        """Change and sync `files` on the executor. A failure takes the directory offline."""
+        """Apply `change` to `files` and sync them on the executor, and then call `then`.
+
+        A failure takes the directory offline.
+        """
         pool, opened = self._pool, dict[str, File]()
         paths, new_names = [file.path for file in files], False
 
@@ -279,7 +332,8 @@ class Journal:
                 self._go_on()
 
         for file in files:
-            with suppress(OSError):  # the job opens it then, and waits or reports the error
+            # On failure the job opens the file, and waits or reports the error.
+            with suppress(OSError):
                 opened[file.path] = pool.pin(file.path)
             new_names, file.named = new_names or not file.named, True
         self._busy = True

@@ -1,13 +1,40 @@
-"""`Log`: one replica's records as segments, with four ends.
+"""`Log`: the records of one replica in segments, and the offsets that say how safe they are.
 
-* `end_offset`: next offset to assign. Moves with `append`, which only touches memory.
-* `written_offset`: everything below is in the segments or the journal, and survives the process.
-* `durable_offset`: everything below survives a power cut.
-* `stored_offset`: everything below is in the segments. The rest of what is written is in `tail`.
+A batch reaches the disk in stages. Each stage has an end offset, and everything below that offset
+has reached the stage:
 
-`append` decides everything that can be decided without a file: rolls, index entries, producer
-state, epochs. The bytes wait in `Pending` pieces, one per segment, until the `LogWriter` takes
-them. Reads (`read.py`) see all written bytes. All methods run on the event loop unless noted.
+| stage     | offset                | the batches are                                      |
+|-----------|-----------------------|------------------------------------------------------|
+| appended  | `end_offset`          | in memory, and have their offsets                    |
+| written   | `written_offset`      | in the journal or a segment: they survive a crash    |
+| stored    | `stored_offset`       | in a segment file                                    |
+| journaled | `sync.journal_offset` | synced in the journal, unless they bypassed it       |
+| synced    | `sync.synced_offset`  | synced in the segment files                          |
+| durable   | `durable_offset`      | synced in one of the two: they survive a power cut   |
+
+The `LogWriter` takes new batches on one of two routes:
+
+* Small batches usually go to the directory's journal (`journaling.py`). `write_entry` and
+  `wrote_entry` make them written, and the journal's sync makes them durable. They are stored and
+  synced later, in larger writes.
+* Other batches go straight to the segment. `take` and `wrote` make them written and stored in one
+  step, and a sync of the segment makes them durable.
+
+Invariants:
+
+* `sync.synced_offset <= stored_offset <= written_offset <= end_offset`, and `sync.synced_offset <=
+  durable_offset <= written_offset`.
+* Batches that are written but not stored are in `tail`, the log's newest batches in memory. So
+  reads (`server/log/read.py`) see everything that is written.
+* `durable_offset` never passes an unsynced batch that bypassed the journal, even if later batches
+  are synced in the journal.
+
+acks=1 and followers' fetches use `written_offset`. The high watermark uses `durable_offset` in
+synced mode, and `written_offset` in page-cache mode.
+
+`append` touches no file, so it never blocks. It decides everything else: rolls, index entries,
+producer state and leader epochs. The bytes then wait in pieces (`Pending`), one for each segment,
+until the writer takes them. All methods run on the event loop unless noted.
 """
 
 from __future__ import annotations
@@ -54,14 +81,17 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 OVERHEAD: Final = 12
 NEVER: Final = -1
-"""As a threshold: every append takes the slow path of `_prepare`."""
+"""A value for the roll thresholds that sends every append through the slow path, `_prepare`."""
 BULK_BYTES: Final = 64 << 10
-"""So much is worth a write of its own. Less goes through the journal, and stays in the tail."""
+"""From this size on, a log's bytes are worth a separate write to its segment.
+
+Smaller amounts go through the journal, and stay in the tail.
+"""
 MAX_MARKS: Final = 8
 _UNMEASURED: Final = Volume()
 
 Mark = tuple[int, int]
-"""(segment base offset, position): where the first batch at or above an offset begins."""
+"""The segment base offset and file position of the first batch at or above some offset."""
 
 
 def _nothing(_: Log) -> None:
@@ -70,19 +100,21 @@ def _nothing(_: Log) -> None:
 
 @final
 class Log:
-    """The log of one partition; see the module. Made by `recovery.open_log`.
+    """The log of one partition. `recovery.open_log` creates it.
 
     Integrity checks and repairs use these attributes:
         damage: The unreadable ranges, ascending. Reads stop before one, and fail inside it.
-        checkpointed_start: The log start at opening, if it comes only from a checkpoint and no
-            leader has confirmed it.
-        unconfirmed: It was opened with records and has not caught up since, so it may be stale.
-        expected_end: The minimum end offset at opening, from the checkpoints and the manifest.
-        manifest_of: Its state when the manifest was written.
+        checkpointed_start: The log start offset at opening, if it comes only from a checkpoint and
+            no leader has confirmed it.
+        unconfirmed: The log had records when it was opened, and has not caught up with a leader
+            since, so it may be stale.
+        expected_end: The minimum end offset at opening, from the checkpoints and the manifest (the
+            stored list of segments).
+        manifest_of: The log's state when its manifest was last written.
 
     `log_start_offset` is the first offset on this disk. Tiered storage adds:
         tiered_start: The log start over both tiers; -1 for a log that is not tiered.
-        removable_below: Retention may delete a tiered log's segments below this offset, and no others.
+        removable_below: Retention may delete a tiered log's segments only below this offset.
     """
 
     __slots__ = (
@@ -170,10 +202,10 @@ class Log:
         self.topic = topic
         self.partition = partition
         self.path = path
-        #: The log directory (an entry of `log.dirs`) that holds it.
+        #: The log directory (an entry of `log.dirs`) that holds this log.
         self.directory = sys.intern(path.rpartition("/")[0])
         self.volume: Volume = _UNMEASURED
-        """The free space of that directory. Callers of `append` check and charge it."""
+        """The free space of the log directory. Callers of `append` check and charge it."""
         self._name = path.rpartition("/")[2].encode()
         self._adopt(config)
         self.pool = pool
@@ -188,17 +220,20 @@ class Log:
         self.tiered_start = -1
         self.removable_below = 0
         self.disk_base = 0
-        """Base of the oldest segment on disk: below `bases[0]` while a deletion is under way."""
+        """The base offset of the oldest segment on disk. It is below `bases[0]` during a deletion.
+        """
         self.end_offset = self.written_offset = self.durable_offset = 0
         self.recovery_point: int = 0
         self.high_watermark: int = 0
         self.producers = ProducerStates()
         self.epochs = LeaderEpochs()
         self.epochs_written = self.epochs.encode()
-        """What `leader-epoch-checkpoint` holds (or would, when there is none)."""
+        """The content of the file `leader-epoch-checkpoint`. A missing file counts as empty."""
         self.latest_epoch = -1
         self.snapshot_position = (-1, 0)
-        """(segment base, position) of the newest snapshot that a checkpoint took."""
+        """The segment base offset and position of the newest producer snapshot that a checkpoint
+        took.
+        """
         self.snapshots: list[int] = []
         """Offsets of the `.snapshot` files, ascending."""
         self.marks: dict[int, Mark] = {}
@@ -212,7 +247,8 @@ class Log:
         self.expected_end = 0
         self.manifest_of: tuple[object, ...] | None = None
         self.follower = False
-        """It takes whatever its leader took, even a batch larger than `segment.bytes`."""
+        """Whether this is a follower's log, which accepts even a batch larger than `segment.bytes`.
+        """
         self.on_progress: Callable[[], None] | None = None
         self.on_start_moved: Callable[[], None] | None = None
         self.mark_dirty: Callable[[Log], None] = _nothing
@@ -223,11 +259,15 @@ class Log:
         self._first_timestamp = -1
 
     def start(self, position: int, index_position: int, time_last: int, first: int) -> None:
-        """Begin to append to the last segment, whose file ends at `position`.
+        """Prepare for appends to the last segment, whose file ends at `position`.
 
-        `index_position` is the position in its last offset index entry (0 without), `time_last`
-        the timestamp of its last time index entry (-1 without), `first` the largest timestamp of
-        its first batch. The counts of entries come from the segment's sizes.
+        The numbers of index entries are derived from the segment's sizes.
+
+        Args:
+            position: The size of the segment's file.
+            index_position: The position in its last offset index entry, or 0 if there is none.
+            time_last: The timestamp of its last time index entry, or -1 if there is none.
+            first: The largest timestamp of its first batch.
         """
         segment = self.segments[-1]
         self.disk_base = self.bases[0]
@@ -254,12 +294,13 @@ class Log:
     ) -> None:
         """Append one validated batch whose bytes already hold its base offset and leader epoch.
 
-        `base_offset` and `leader_epoch`, where given, override the header's: a leader that read the
-        header before it assigned them need not build another. The buffer must not change
-        afterwards. Offsets must not go back (a gap is fine: compacted leaders have them).
+        `base_offset` and `leader_epoch`, if given, override those in `header`. So a leader that
+        read the header before it assigned them need not read it again. The buffer must not change
+        afterwards. Offsets must not go back, but a gap is allowed, because compacted logs have
+        gaps.
 
-        Raises `StorageError` when the directory failed, `KafkaError` RECORD_LIST_TOO_LARGE when the
-        batch is larger than a segment.
+        Raises `StorageError` if the directory has failed, and `KafkaError` RECORD_LIST_TOO_LARGE if
+        the batch is larger than a segment.
         """
         base = header.base_offset if base_offset is None else base_offset
         epoch = header.leader_epoch if leader_epoch is None else leader_epoch
@@ -268,10 +309,11 @@ class Log:
     def append_from(
         self, data: bytes, at: int, base: int, epoch: int, front: bytes, rest: Buffer
     ) -> None:
-        """`append` for the batch whose header lies at `at` of `data`, but for `base` and `epoch`.
+        """Like `append`, but reads the header's fields from `data` at `at`, except `base` and
+        `epoch`.
 
-        The stored bytes are `front` and then `rest`, so that a leader need not copy a batch to give it
-        its offset. Only a batch with records may have a `front`.
+        The stored bytes are `front` followed by `rest`, so that a leader need not copy a batch to
+        give it its offset. A control batch must be entirely in `rest`.
         """
         size = int(read_i32_be(data, at + layout.LENGTH_OFFSET)) + OVERHEAD
         delta = int(read_i32_be(data, at + layout.LAST_DELTA_OFFSET))
@@ -318,14 +360,17 @@ class Log:
             self.mark_dirty(self)
 
     def begin_epoch(self, epoch: int, start_offset: int) -> None:
-        """A leader epoch begins at `start_offset` (a new leader calls this before it appends)."""
+        """Record that a leader epoch begins at `start_offset`. A new leader calls this first."""
         if epoch > self.latest_epoch:
             self.latest_epoch = epoch
             self.epochs.assign(epoch, start_offset)
 
     def drop_empty_epoch(self) -> None:
-        """A former leader that appended nothing forgets its epoch: as a follower it may yet receive
-        records of an earlier one."""
+        """Forget the newest leader epoch if nothing was appended in it.
+
+        A former leader needs this, because as a follower it may still receive records of an earlier
+        epoch.
+        """
         if self.epochs.truncate_from_end(self.end_offset):
             self.latest_epoch = self.epochs.latest
 
@@ -341,12 +386,14 @@ class Log:
 
     @property
     def first_unstable_offset(self) -> int | None:
-        """First offset of the oldest transaction that is open, or ended at or above the HW."""
+        """The first offset of the oldest transaction that is open, or whose marker is not
+        committed.
+        """
         return self.producers.first_unstable_offset(self.high_watermark)
 
     @property
     def last_record_epoch(self) -> int:
-        """The leader epoch in which the last record was written; -1 without one."""
+        """The leader epoch in which the last record was written, or -1 if there is none."""
         return self.epochs.epoch_for_offset(self.end_offset - 1)
 
     def forget_deleted_damage(self) -> None:
@@ -359,8 +406,10 @@ class Log:
         ]
 
     def skip_lost(self, end_offset: int) -> None:
-        """The records up to `end_offset` are lost, and no replica has them. Their offsets are not given
-        out again, and readers get an error there."""
+        """Move the log end to `end_offset`, past lost records that no replica has.
+
+        Their offsets are not assigned again, and readers get an error there.
+        """
         base, size = self._active.base_offset, self._position
         self.damage.append(Damage(self.end_offset, end_offset, base, size, size, MISSING))
         self.end_offset = end_offset
@@ -373,7 +422,7 @@ class Log:
 
     @property
     def has_pending(self) -> bool:
-        """Whether the writer has yet to see an append or a roll."""
+        """Whether there is an append or a roll that the writer has not handled yet."""
         return self._dirty
 
     @property
@@ -388,17 +437,18 @@ class Log:
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes of batches that are neither in a segment nor on their way there."""
+        """The size of the batches that are not in a segment, and that the writer has not taken yet."""
         return self._rolled_bytes + self._position - self._pending.position
 
     def update_config(self, config: LogConfig) -> None:
-        """Adopt changed topic configs; they hold from the next append on."""
+        """Adopt changed topic configs. They apply from the next append on."""
         synced_before = self.syncs
         self._adopt(config)
-        # The journal's syncs do not cover what was written before them in page-cache mode.
+        # The journal's syncs do not cover what was written earlier in page-cache mode. So the next
+        # write goes to the segment, whose sync does.
         self._pending.direct |= self.syncs and not synced_before
         self._index_interval = config.index_interval_bytes
-        # The slow path sets what follows from the new values, at the next append.
+        # The next append takes the slow path, which recomputes the roll thresholds.
         self._roll_position = NEVER
 
     def _adopt(self, config: LogConfig) -> None:
@@ -406,12 +456,12 @@ class Log:
         self._index_max = offset_index.max_entries(config.segment_index_bytes)
         self._time_max = time_index.max_entries(config.segment_index_bytes)
         self.syncs = config.ack_mode == "synced" or config.flush_messages <= 1
-        """Every write is followed by a sync."""
+        """Whether every write is followed by a sync."""
         self._journals = self.syncs or min(config.flush_messages, config.flush_ms) >= MAX_LONG
 
     def _begin_piece(self, *, new: bool) -> None:
         self._pending = Pending(self._active, self._position, new=new)
-        #: The batches that are not written anywhere, and where they begin.
+        #: The batches that are not written anywhere yet, and their position in the segment.
         self._buffers: list[Buffer] = []
         self._fresh_position = self._position
 
@@ -426,17 +476,17 @@ class Log:
         return total
 
     def unstored(self) -> bytes:
-        """The written batches that are in no segment yet. A reader of the files goes on with these."""
+        """The written batches that are in no segment yet. They continue where the last file ends."""
         if self.offline is not None or self.stored_offset >= self.written_offset:
             return b""
         return self.tail.between(self.tail.position(self.stored_offset), self.tail.positions[-1])
 
     def segment_index(self, offset: int) -> int:
-        """Index of the segment that holds `offset`, -1 when it is below all."""
+        """The index of the segment that holds `offset`, or -1 if it is below the first segment."""
         return bisect_right(self.bases, offset) - 1
 
     def take(self) -> list[Pending]:
-        """Hand the pending pieces to the writer, oldest first; it reports with `wrote`."""
+        """Hand the pending pieces to the writer, oldest first. The writer calls `wrote` afterwards."""
         piece = self._pending
         piece.end_offset = self.end_offset
         piece.end_position = self._position
@@ -454,9 +504,9 @@ class Log:
         return pieces
 
     def write_entry(self, frame: BytesWriter) -> bytes | None:
-        """Add an entry with the new batches to a journal's frame (`journal.ENTRY`), and return them.
+        """Add the new batches to a journal frame as one entry (`journal.ENTRY`), and return them.
 
-        None if they are not for a journal.
+        Returns None, and adds nothing, if the batches have to bypass the journal.
         """
         nbytes, topic_id = self._position - self._fresh_position, self.topic_id
         if nbytes >= self.bulk_bytes or self._pending.direct:
@@ -474,7 +524,10 @@ class Log:
         return chunk
 
     def wrote_entry(self, chunk: bytes) -> bool:
-        """The bytes of `write_entry` are in the journal. True if enough have gathered for the segment."""
+        """Record that the batches from `write_entry` are in the journal, and add them to the tail.
+
+        Returns True if enough bytes have accumulated for a write to the segment.
+        """
         piece, position = self._pending, self._position
         piece.buffers.append(chunk)
         self._buffers.clear()
@@ -485,7 +538,11 @@ class Log:
         return position - piece.position >= self.bulk_bytes
 
     def wrote(self, pieces: list[Pending], *, keep: bool) -> int:
-        """The pieces are in the files. Returns the bytes that the tail has got, if it may `keep` any."""
+        """Record that the pieces from `take` are in the segment files.
+
+        If `keep` is set, small new batches are also added to the tail. Returns the number of bytes
+        that were added.
+        """
         for piece in pieces:
             segment = piece.segment
             segment.size = piece.end_position
@@ -510,7 +567,7 @@ class Log:
         marks[offset] = (base, position)
 
     def fail(self, error: OSError) -> None:
-        """The directory failed: refuse everything from now on, keep nothing in memory."""
+        """Take the log offline because its directory has failed, and drop its buffered batches."""
         self.offline = error
         self.tail = Tail(self.written_offset, 0)
         self._roll_position = NEVER
@@ -527,7 +584,7 @@ class Log:
             self.on_progress()
 
     def move_to(self, path: str) -> None:
-        """Go on with the identical files in another partition directory."""
+        """Switch to an identical copy of the log's files in another partition directory."""
         for segment in self.segments:
             segment.forget(self.pool)
             segment.path = path + segment.path[len(self.path) :]
@@ -536,7 +593,7 @@ class Log:
         self.replaced += 1
 
     def block(self) -> None:
-        """Begin `Work.TRUNCATE`, which the caller ends."""
+        """Block appends and reads for a truncation. The caller must end `Work.TRUNCATE` afterwards."""
         self.access.begin(Work.TRUNCATE)
         self._roll_position = NEVER
 
@@ -573,7 +630,7 @@ class Log:
             self.mark_dirty(self)
 
     def closing_time_entry(self) -> bytes:
-        """The time index entry that ends a segment, empty when it is there already."""
+        """The last time index entry for the active segment, or empty if the index already has it."""
         segment = self._active
         if segment.max_timestamp <= self._time_last:
             return b""
@@ -624,7 +681,7 @@ class Log:
         """Set the limits at which an append takes the slow path.
 
         `first` is the largest timestamp of the segment's first batch. It is None for an empty
-        segment, whose first append calls this again.
+        segment, and the first append to that segment then calls this method again.
         """
         segment, limit = self._active, self._segment_ms()
         if first is None:
@@ -638,7 +695,8 @@ class Log:
         config = self.config
         full = self._index_count >= self._index_max or self._time_count >= self._time_max
         self._roll_position = NEVER if full else config.segment_bytes
-        # Without a timestamp the age counts, which only the slow path can check.
+        # If the first batch has no timestamp, the segment's age decides, and only the slow path
+        # checks that.
         self._roll_timestamp = first + limit - segment.jitter_ms if first >= 0 else -2
         self._roll_offset = segment.base_offset + offset_index.MAX_RELATIVE
 
@@ -658,9 +716,12 @@ class Log:
             self._roll_position = NEVER
 
     def _track_marker(self, batch: Buffer, base: int) -> None:
-        """Producer state, and the transaction index when a marker aborts a transaction."""
+        """Apply a transaction marker to the producer state, and add an abort to the transaction
+        index.
+        """
         aborted = track_batch(self.producers, read_header(batch), batch, base)
-        # Forget decided transactions even if the partition has no readers.
+        # This call drops completed transactions, which would pile up if the partition has no
+        # readers.
         self.producers.first_unstable_offset(self.high_watermark)
         if aborted is not None:
             self._pending.txn_entries += aborted.encode()

@@ -1,9 +1,9 @@
-"""The check of base offsets before batches are served: each batch must end before the next one
-begins.
+"""Checks the base offsets of stored batches before they are served.
 
-No checksum covers a base offset, so a reader cannot tell that one is damaged. A lowered offset
-overlaps the batch before it, and a raised one the batch after it or the end of the segment. Gaps
-alone prove nothing, because compaction leaves them.
+Each batch must end before the next one begins. No checksum covers a base offset, so a client could
+not detect that one is damaged. An offset that is too low overlaps the batch before it. An offset
+that is too high overlaps the batch after it, or the end of the segment. A gap alone proves nothing,
+because compaction leaves gaps.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.lookup import Pread
 from barnabas.server.log.segment import MIN_LENGTH, WALK_CHUNK
 
-#: Of a batch, up to the end of its last offset delta.
+#: The part of a batch's header that the check needs: up to and including the last offset delta.
 _HEAD_BYTES: Final = LAST_DELTA_OFFSET + 4
 _MIN_LENGTH: Final[int] = MIN_LENGTH
 
@@ -32,11 +32,11 @@ _MIN_LENGTH: Final[int] = MIN_LENGTH
 def check_order(
     file: File, size: int, positions: range, offsets: range, pread: Pread, block: bytes = b""
 ) -> None:
-    """Check the batches that begin at `positions` of a file of `size` bytes.
+    """Check the offsets of the batches that begin within `positions` of a file of `size` bytes.
 
-    Their offsets must lie in `offsets`. If the last one follows a gap, the next batch has to confirm
-    it. `block` is what has been read from the first position on. Raises `LogDamaged`, and what `pread`
-    raises.
+    Their offsets must lie in `offsets`. If the last batch follows a gap, the batch after it is
+    checked too, to confirm the jump. `block` holds any bytes that the caller has already read from
+    the first position on. Raises `LogDamaged`, and whatever `pread` raises.
     """
     position: int = positions.start
     stop: int = positions.stop
@@ -47,7 +47,7 @@ def check_order(
         at = position - start
         if at > last_head:
             block = pread(file, WALK_CHUNK if 0 < length < WALK_CHUNK else _HEAD_BYTES, position)
-            block = block.ljust(_HEAD_BYTES, b"\0")  # an old message may be shorter
+            block = block.ljust(_HEAD_BYTES, b"\0")  # a message in the old format may be shorter
             start, at, last_head = position, 0, len(block) - _HEAD_BYTES
         last = base = int(read_i64_be(block, at))
         length = int(read_i32_be(block, at + LENGTH_OFFSET))

@@ -1,4 +1,8 @@
-"""`PatientFile`: a file of `shortage.PatientDisk`. It is compiled, since each round's write passes it."""
+"""`PatientFile`: a file whose operations are retried if they fail for lack of a resource.
+
+`PatientDisk` in `server/log/shortage.py` opens these files, and that module explains the retries.
+This class is compiled because every write of new batches goes through it.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +14,15 @@ from barnabas.ports import Buffer, File, Span
 from barnabas.server.log.errors import DESCRIPTORS
 
 Endure = Callable[..., Any]
-"""`Shortages.endure`."""
+"""The type of `Shortages.endure`, which repeats a failed call or raises its error."""
 
 
 @final
 class PatientFile:
-    """`ports.File`. A write may be repeated, because it names its position."""
+    """A `ports.File` that passes errors to `endure`, which may repeat the call.
+
+    Repeating a write is safe, because every write names its position.
+    """
 
     __slots__ = ("_endure", "bare", "path")
 
@@ -25,7 +32,7 @@ class PatientFile:
         self._endure = endure
 
     def size(self) -> int:
-        """See `ports.File`."""
+        """The file's length in bytes."""
         try:
             size = self.bare.size()
         except OSError as error:
@@ -33,7 +40,7 @@ class PatientFile:
         return size
 
     def pread(self, n: int, position: int) -> bytes:
-        """See `ports.File`."""
+        """Read up to `n` bytes from `position`."""
         try:
             data = self.bare.pread(n, position)
         except OSError as error:
@@ -42,18 +49,18 @@ class PatientFile:
         return data
 
     def pread_nowait(self, n: int, position: int) -> bytes | None:
-        """None also after an error. The `pread` that follows reports it."""
+        """Read from the page cache only. Returns None on a miss or an error, which `pread` reports."""
         try:
             return self.bare.pread_nowait(n, position)
         except OSError:
             return None
 
     def span_nowait(self, n: int, position: int) -> Span | None:
-        """See `ports.File`."""
+        """Like `pread_nowait`, but returns a `Span` for `sendfile`."""
         return self.bare.span_nowait(n, position)
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
-        """See `ports.File`."""
+        """Write all `buffers` at `position`, and return the number of bytes written."""
         try:
             count = self.bare.pwritev(buffers, position)
         except OSError as error:
@@ -61,19 +68,23 @@ class PatientFile:
         return count
 
     def truncate(self, size: int) -> None:
-        """See `ports.File`."""
+        """Truncate or extend the file to `size` bytes."""
         try:
             self.bare.truncate(size)
         except OSError as error:
             self._endure(error, self.path, partial(self.bare.truncate, size))
 
     def sync(self) -> None:
-        """A failed sync is never repeated. On Windows the file may have to be opened again first."""
+        """Sync the file. A sync that has really failed is never repeated.
+
+        Only a lack of file descriptors is retried. On Windows the file may have to be reopened
+        before the sync.
+        """
         try:
             self.bare.sync()
         except OSError as error:
             self._endure(error, self.path, self.bare.sync, DESCRIPTORS)
 
     def close(self) -> None:
-        """See `ports.File`."""
+        """Close the file."""
         self.bare.close()

@@ -12,7 +12,7 @@ from barnabas.server.log.segment import Segment
 
 @final
 class Pending:
-    """Bytes of one segment that are not in its files yet, and the index entries for them."""
+    """A piece of a log: bytes of one segment that are not in its file yet, and their index entries."""
 
     __slots__ = (
         "buffers",
@@ -35,15 +35,19 @@ class Pending:
         self.segment = segment
         self.position = position
         self.new = new
-        """The segment's files have to be made first."""
+        """Whether the segment's files have to be created first."""
         self.direct = new
-        """Its next batches must bypass the journal, and begin a new `Tail`."""
+        """Whether the next batches must bypass the journal. The log then begins a new `Tail`."""
         self.fresh: bytes | None = None
-        """Set when it is taken: its batches that are in no journal. None if they are not for a `Tail`."""
+        """The batches that were not in the journal yet when the writer took this piece.
+
+        They are added to the log's `Tail`. None if they are too large for that, or if `direct` is
+        set or the segment was rolled.
+        """
         self.last = False
-        """The segment was rolled: nothing follows this piece."""
+        """Whether the segment was rolled, so that this is its last piece."""
         self.next_base = -1
-        """Base offset of the segment after a rolled one."""
+        """If the segment was rolled, the base offset of the next one."""
         self.buffers: list[Buffer] = []
         self.offset_entries = bytearray()
         self.time_entries = bytearray()
@@ -51,12 +55,16 @@ class Pending:
         self.end_offset = segment.base_offset
         self.end_position = position
         self.snapshot = b""
-        """Producer state at the end of a rolled segment, as a `.snapshot` file."""
+        """The producer state at the end of a rolled segment, encoded as a `.snapshot` file."""
 
 
 @final
 class SyncState:
-    """The writer's record of what it still has to sync for one log."""
+    """The state of the writes and syncs of one log.
+
+    A round is one write or one sync that covers many logs. `LogWriter` runs the write rounds, and
+    `server/log/syncer.py` runs the sync rounds.
+    """
 
     __slots__ = (
         "busy",
@@ -78,32 +86,39 @@ class SyncState:
 
     def __init__(self) -> None:
         self.busy = False
-        """A write round that includes the log is on the executor."""
+        """Whether a write round that includes the log is running on the executor."""
         self.paused = False
-        """No write round may include the log until `LogWriter.resume`."""
+        """Whether write rounds must skip the log until `LogWriter.resume`."""
         self.syncing = False
-        """The sync round on the executor includes the log."""
+        """Whether the running sync round includes the log."""
         self.held = 0
-        """Other jobs on the executor that work on the log's files."""
+        """The number of other jobs on the executor that work on the log's files."""
         self.released: list[Callable[[], None]] = []
-        """Called once `busy`, `syncing` and `held` are clear (see `LogWriter.release`)."""
+        """Callbacks to run once `busy`, `syncing` and `held` are clear (see `LogWriter.release`).
+        """
         self.queued = False
-        """The log waits for the next sync round."""
+        """Whether the log waits for the next sync round."""
         self.unsynced: list[Segment] = []
         """Segments with written bytes that are not durable, oldest first."""
         self.unsynced_bytes = 0
-        """What the segments have got since their last sync began."""
+        """The bytes written to the segments since their last sync began."""
         self.rolled: list[Pending] = []
-        """Last pieces of segments that were rolled: indexes and producer snapshot to be synced."""
+        """The last pieces of rolled segments whose indexes and producer snapshot are not synced
+        yet.
+        """
         self.new_names = False
-        """Files were made since the directory was synced."""
+        """Whether files were created since the partition's directory was last synced."""
         self.synced_offset = self.journal_offset = 0
-        """The ends of what is synced in the log's own files, and in the journal."""
+        """The end offsets of what is synced in the log's segments, and of what is synced in the
+        journal.
+        """
         self.gaps = 0
-        """Writes that bypassed the journal and are not synced. Until they are, nothing behind them
-        counts as durable."""
+        """The number of unsynced writes that bypassed the journal.
+
+        Until they are synced, no later batch counts as durable, even if the journal has synced it.
+        """
         self.timer: Timer | None = None
-        """Runs out `flush.ms` after the first write that is not durable."""
+        """Starts a sync `flush.ms` after the first write that is not durable."""
         self.flushes: list[tuple[int, Callable[[StorageError | None], None]]] = []
         """(offset, callback) for each flush that waits until the offset is durable."""
 

@@ -1,7 +1,12 @@
-"""The newest written batches of each log, in memory, within one bound for the node.
+"""Tails: the newest written batches of each log, kept in memory within one limit for the node.
 
-Only writes fill a tail, so a reader far behind evicts nothing. A tail lies within the active segment
-and behind the last abort marker, so its readers need no index and have nothing to filter.
+Readers at the end of a log are served from its tail, without reading a file. For batches that are
+in the journal but not in their segment yet, the tail is the only place to read them. So `TailCache`
+has the writer store such batches in their segments before it evicts them.
+
+Only writes fill a tail, so a reader that is far behind evicts nothing. A tail lies within the
+active segment and after the last abort marker. Its readers therefore need no index, and have no
+aborted transactions to filter out.
 """
 
 from __future__ import annotations
@@ -20,22 +25,25 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
 
 CACHE_BYTES: Final = 32 << 20
-"""Of all tails, but for the round that crosses it."""
+"""The memory limit of all tails together. Only the write that crosses the limit may exceed it."""
 CHUNK_COST: Final = 160
-"""What Python needs for a chunk, beside its bytes."""
+"""Python's memory overhead for each chunk of a tail, in bytes."""
 AGE_MS: Final = 1_000
-"""A chunk is kept for once to twice this time. By then it is in its segment."""
+"""A chunk is evicted after one to two times this interval, once it is stored in its segment."""
 GENERATIONS: Final = 8
 
 Ends = dict["Log", int]
 Store = Callable[[Ends, Callable[[], None]], None]
-"""Calls back when each log's segments reach its offset."""
+"""A function that writes each log to its segments up to the given offset, and then calls back."""
 
 
 @final
 class Tail:
-    """Chunks, each the batches of one write round. Chunk `n` begins at `offsets[n]` and at
-    `positions[n]` of the segment; the last of both are the log's written end."""
+    """The newest batches of one log, as a list of chunks. A chunk holds the batches of one write.
+
+    Chunk `n` begins at the offset `offsets[n]`, and at the position `positions[n]` of the segment.
+    Both lists have one more entry than `chunks`, for the end of what is written.
+    """
 
     __slots__ = ("chunks", "offsets", "positions")
 
@@ -57,7 +65,10 @@ class Tail:
             del self.chunks[:count], self.offsets[:count], self.positions[:count]
 
     def position(self, offset: int) -> int:
-        """Where the first batch begins that reaches `offset`, which is not below the tail."""
+        """The segment position of the first batch that ends at or after `offset`.
+
+        `offset` must not be below the start of the tail.
+        """
         at = self._chunk_of(offset)
         within = 0
         if self.offsets[at] < offset and at < len(self.chunks):
@@ -67,7 +78,10 @@ class Tail:
         return self.positions[at] + within
 
     def read(self, offset: int, upper: int, max_bytes: int, at_least_one: bool) -> bytes:
-        """What `read.read` would find in the file. `offset` is in the tail, and below `upper`."""
+        """Return the same bytes that `server/log/read.py` would read from the segment.
+
+        `offset` must be in the tail, and below `upper`.
+        """
         offsets, positions = self.offsets, self.positions
         at, behind = self._chunk_of(offset), self._chunk_of(upper)
         chunk = self.chunks[at]
@@ -83,14 +97,17 @@ class Tail:
         return self.between(start, end)
 
     def between(self, start: int, end: int) -> bytes:
-        """The bytes between two positions, of which the first is in the tail."""
+        """The bytes between two segment positions. `start` must be in the tail."""
         positions = self.positions
         at = bisect_right(positions, start) - 1
         data = b"".join(self.chunks[at : bisect_left(positions, end)])
         return data[start - positions[at] : end - positions[at]]
 
     def _chunk_of(self, offset: int) -> int:
-        """The last place in `offsets` that is not above `offset`. Most readers are at the end."""
+        """The index of the last entry of `offsets` that is at most `offset`.
+
+        The last two entries are tried first, because most readers are at the end.
+        """
         offsets = self.offsets
         last = len(offsets) - 1
         if offsets[last] <= offset:
@@ -110,7 +127,11 @@ def _size(chunk: bytes, at: int) -> int:
 
 @final
 class TailCache:
-    """Counts what the tails hold, and drops the oldest chunks, a generation at a time."""
+    """Counts the memory of all tails, and evicts the oldest chunks by age or by size.
+
+    Chunks are evicted in generations. A generation has the chunks that were added in one interval
+    of `AGE_MS` (a tick), and ends early when it reaches `1 / GENERATIONS` of the limit.
+    """
 
     def __init__(self, limit: int, clock: Clock, store: Store) -> None:
         self.limit = limit
@@ -119,13 +140,14 @@ class TailCache:
         self._store = store
         self._young: Ends = {}
         self._young_size = 0
-        #: Oldest first: the ends of its logs, its size, and the tick in which it was written.
+        #: The closed generations, oldest first. Each has its logs' end offsets, its size, and the
+        #: tick in which it was written.
         self._generations: deque[tuple[Ends, int, int]] = deque()
         self._tick = 0
         self._ticking = self._evicting = False
 
     def add(self, ends: Ends, nbytes: int) -> None:
-        """Each of these logs has got a chunk."""
+        """Count `nbytes` of new chunks, one for each log in `ends`."""
         nbytes += CHUNK_COST * len(ends)
         self.size += nbytes
         self._young_size += nbytes
@@ -151,7 +173,11 @@ class TailCache:
             self._evict()
 
     def _evict(self) -> None:
-        """Begin at half the limit: the chunks may have to be written first."""
+        """Evict the oldest generation if it is too old, or if the tails use over half the limit.
+
+        Eviction begins that early because the chunks may have to be written to their segments
+        first.
+        """
         if self._generations and not self._evicting:
             ends, _, tick = self._generations[0]
             if 2 * self.size > self.limit or tick + 1 < self._tick:
@@ -161,7 +187,7 @@ class TailCache:
     def _drop_oldest(self) -> None:
         ends, size, _ = self._generations.popleft()
         for log, end in ends.items():
-            log.tail.drop_below(min(end, log.stored_offset))  # it may have been truncated since
+            log.tail.drop_below(min(end, log.stored_offset))  # the log may have been truncated
         self.size -= size
         self._evicting = False
         self._evict()

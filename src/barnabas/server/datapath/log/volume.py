@@ -1,8 +1,8 @@
 """`Volume`: how much may still be appended to the logs of one directory.
 
-A full disk must not take a node down, so a node keeps a reserve and spends it in steps: producers
-are refused first, then replication pauses, and the internal topics come last. What is left after
-that is for metadata, checkpoints and deletions.
+A full disk must not take a node down, so a node keeps a reserve of free space and gives it up in
+steps. Producers are refused first. Then replication pauses, and last of all writes to the internal
+topics are refused. The space that is left after that is for metadata, checkpoints and deletions.
 """
 
 from __future__ import annotations
@@ -16,15 +16,18 @@ COST: Final = 2
 MIN_RESERVE: Final = 32 << 20
 MAX_RESERVE: Final = 512 << 20
 FULL_DELETE_DELAY_MS: Final = 1_000
-#: Written by coordinators: committed offsets, transactions and the progress of share groups.
+#: The topics that coordinators write: committed offsets, transactions and share groups' progress.
 INTERNAL_TOPICS: Final = frozenset(
     {"__consumer_offsets", "__transaction_state", "__share_group_state"}
 )
 
 
 def reserve_bytes(total: int, configured: int = -1) -> int:
-    """The reserve of a volume of `total` bytes: as configured, or for -1 a twentieth, from 32 to
-    512 MiB, and at most a third."""
+    """The reserve for a volume of `total` bytes.
+
+    Unless it is configured, the reserve is a twentieth of the volume, kept between 32 and 512 MiB.
+    It is then capped at a third of the volume.
+    """
     if configured >= 0:
         return configured
     return min(max(total // 20, MIN_RESERVE), MAX_RESERVE, total // 3)
@@ -36,10 +39,12 @@ def _nothing() -> None:
 
 @final
 class Volume:
-    """The free space of a log directory, as last measured, less what was appended since.
+    """The free space of a log directory: the last measurement, minus what was appended since.
 
-    Invariant: `usable` errs low, unless another process writes to the volume. Measuring blocks, so
-    it is done elsewhere: `on_stale` asks for it when a quarter of the free space has been charged.
+    Invariant: `usable` never overestimates, unless another process writes to the volume.
+
+    A measurement is a blocking call, so `server/storage/disk_space.py` makes it. `on_stale`
+    requests a new one when a quarter of the free space above the reserve has been charged.
     """
 
     __slots__ = (
@@ -56,15 +61,15 @@ class Volume:
     def __init__(self) -> None:
         self.usable = UNLIMITED
         self.reserve = 0
-        """Producers are refused below this,"""
+        """Producers are refused when `usable` is below this."""
         self.replica_floor = 0
-        """followers pause below this,"""
+        """Followers pause when `usable` is below this."""
         self.internal_floor = 0
-        """and commits of offsets and transactions are refused below this."""
+        """Commits of offsets and transactions are refused when `usable` is below this."""
         self.lacks = ""
-        """The resource for whose lack `usable` is held down, if any."""
+        """The name of the missing resource, such as inodes, if `hold_down` has lowered `usable`."""
         self.charged = 0
-        """All that was ever charged."""
+        """The total of all charges since the start."""
         self.stale_at = 0
         self.on_stale: Callable[[], None] = _nothing
 
@@ -74,7 +79,11 @@ class Volume:
         return self.usable < self.reserve
 
     def measured(self, usable: int, reserve: int, charged_before: int) -> None:
-        """Take a measurement that began when `charged` was `charged_before`."""
+        """Apply a new measurement of the free space.
+
+        `charged_before` is the value of `charged` when the measurement began. Later charges are
+        subtracted, because the measurement may have missed them.
+        """
         self.usable = usable - (self.charged - charged_before) if reserve else UNLIMITED
         self.reserve, self.lacks = reserve, ""
         self.replica_floor = reserve // 2
@@ -88,14 +97,16 @@ class Volume:
             self.stale_at = usable - self.internal_floor // 4
 
     def charge(self, nbytes: int) -> None:
-        """Count an append."""
+        """Subtract an append from the free space, and request a measurement if one is due."""
         self.charged += COST * nbytes
         self.usable -= COST * nbytes
         if self.usable < self.stale_at:
             self.on_stale()
 
     def delete_delay_ms(self, configured_ms: int) -> int:
-        """How long deleted files stay for active readers: briefly, when full."""
+        """How long deleted files are kept for active readers. The delay is short if the disk is
+        full.
+        """
         return min(configured_ms, FULL_DELETE_DELAY_MS) if self.full else configured_ms
 
     def can_replicate(self, topic: str, nbytes: int) -> bool:

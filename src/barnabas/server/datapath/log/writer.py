@@ -1,13 +1,37 @@
-"""`LogWriter`: writes appended bytes in rounds, one for each iteration of the loop.
+"""`LogWriter`: writes the appended batches of all logs to disk, in rounds.
 
-Small batches of many logs go to their directory's journal in one write, and stay in the logs' tails.
-They reach a segment when enough have gathered, or when the tail or the journal is full. Large
-batches, rolls, and a log that has the disk to itself go straight to the segments. A little is written
-on the loop, which costs less than the hop to the executor. No log is in two rounds at a time.
+An append only marks its log as dirty. Once in an iteration of the event loop, a round (`_drain`)
+writes all dirty logs together and starts their syncs. `log.py` defines the offsets that this moves.
 
-A failed write or sync takes the log directory offline. Nothing is retried, nothing rolled back:
-what the page cache holds after a failed sync is unknown. A write on the loop that only lacks a
-resource is made again on the executor, which can wait for it (`shortage.py`).
+A round takes one of three routes for each log:
+
+| route                      | when                                                           |
+|----------------------------|----------------------------------------------------------------|
+| journal, on the event loop | the batches are small, and several logs are using the disk     |
+| segment, on the event loop | the journal is not used, and the round has few bytes and logs  |
+| segment, on the executor   | the round is large, files must be created, or the disk is slow |
+
+The journal (`journaling.py`) takes the batches of all logs in a directory in one write and one
+sync. Large batches, rolls and abort markers bypass it. So does a log that has the disk to itself.
+Small writes are made on the event loop, because that costs less than the switch to another thread.
+
+Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
+a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
+journal file is to be reused, or on `flush`. Each round writes a limited share of the due logs.
+
+Invariants:
+
+* A log is in at most one write round at a time, so its bytes reach the files in order. While
+  `sync.busy` is set, its new batches wait in memory. `full` tells producers to wait when too many
+  do.
+* A log's `on_progress` is called after each write and each sync. That call completes
+  acknowledgements and wakes readers.
+* A failed write or sync takes the log directory offline. Nothing is retried or rolled back, because
+  the content of the page cache is unknown after a failed sync.
+
+A write that only lacks a resource, such as disk space or a file descriptor, has not failed. If it
+ran on the event loop, it is repeated on the executor, which can wait for the resource
+(`server/log/shortage.py`).
 """
 
 from __future__ import annotations
@@ -31,25 +55,30 @@ from barnabas.server.log.rounds import write_pieces, write_round
 from barnabas.server.log.syncer import OnFailure, Syncer
 
 INLINE_BYTES: Final = 256 * 1024
-"""A larger round goes to the executor,"""
+"""The most bytes that a round writes to segments on the event loop. More go to the executor."""
 INLINE_LOGS: Final = 128
-"""and so does one over more logs: each takes 20 to 30 microseconds on the loop."""
+"""The most logs that a round writes on the event loop. Each takes 20 to 30 microseconds."""
 LITTLE_BYTES: Final = 4 * 1024
-"""Logs with no more than that are written on the loop all the same: a single event does not wait for
-megabytes that others have appended."""
+"""A log with at most this many new bytes is written on the event loop even in a large round.
+
+A single record then does not wait for the megabytes that other logs have appended.
+"""
 DUE_BYTES: Final = 16 * 1024
-"""From the tails to the segments, a round moves this much, and twice what it has added itself. All
-logs fall due together, and an event that comes meanwhile waits for several rounds."""
+"""A round writes this many bytes from tails to segments, plus twice what it added to the tails.
+
+The limit keeps rounds short. All logs fall due at the same time, and a record that is produced
+meanwhile has to wait for several rounds.
+"""
 SHARED_MS: Final = 1000
-"""Rounds of one log use the journal for so long after logs have had to share the disk."""
+"""For this long after several logs used the disk together, even a single log uses the journal."""
 SLOW_WRITE_MS: Final = 5
 SLOW_BYTES_PER_MS: Final = 32 * 1024
-"""When two rounds in a row hold the loop for longer than these allow, the device throttles its writers..."""
+"""A round is slow if its writes on the event loop take `SLOW_WRITE_MS` longer than at this rate."""
 COOL_DOWN_MS: Final = 1000
-"""...so for that long all rounds go to the executor."""
+"""After two slow rounds in a row, all rounds go to the executor for this long."""
 
 WAITING_BYTES: Final = 64 << 20
-"""With more bytes pending for files that a round is writing, the disk is not keeping up."""
+"""The most bytes that may wait in memory for the executor's writes before producers must wait."""
 
 Schedule = Callable[[Callable[[], None]], None]
 Flushed = Callable[[StorageError | None], None]
@@ -59,9 +88,10 @@ Flushed = Callable[[StorageError | None], None]
 class LogWriter:
     """Writes and syncs all logs of a node. Used on the event loop only.
 
-    `schedule` runs a function once in this or the next loop iteration (`loop.call_soon`);
-    `on_failure(directory, error)` must mark all logs of that directory offline (`Log.fail`).
-    Without `cache_bytes` there are no tails and no journals.
+    `schedule` runs a function once, in this or the next iteration of the event loop
+    (`loop.call_soon`). `on_failure(directory, error)` must take all logs of that directory offline
+    (`Log.fail`). `cache_bytes` is the memory for tails. If it is 0, neither tails nor journals are
+    used.
     """
 
     def __init__(
@@ -89,34 +119,38 @@ class LogWriter:
         #: The bytes that may wait in memory for a slow disk.
         self.waiting_max = WAITING_BYTES
         self._capacity_waiters: list[Callable[[], None]] = []
-        #: Logs whose segments are to get what is in the journal, and who waits for that.
+        #: The logs whose journaled batches are due to be written to their segments. `_awaited` has
+        #: the callbacks that wait for such writes.
         self._due: dict[Log, None] = {}
         self._awaited: list[tuple[list[tuple[Log, int]], Callable[[], None]]] = []
         self._journals: dict[str, Journal] = {}
-        #: Applies to journals that are started later.
+        #: The size of each journal file. A change affects only journals that are started later.
         self.journal_capacity = CAPACITY
         self._shared_until_ms = -1
         self._was_slow = False
-        #: By how much this round's writes on the loop have taken longer than their size explains.
+        #: How much longer this round's writes on the event loop took than their size explains.
         self._overdue_ms = 0
         self._max_pinned = pool.limit // 4
         self.syncer = Syncer(pool, executor, clock, on_failure)
         self.cache = TailCache(cache_bytes, clock, self._store)
-        #: Rounds since the start.
+        #: The number of rounds of each kind since the start.
         self.inline_rounds = self.executor_rounds = self.journal_rounds = 0
 
     def dirty(self, log: Log) -> None:
-        """`log` has pending bytes. (`Log.mark_dirty`; called once per clean-to-dirty change.)"""
+        """Schedule a round for a log that has new bytes.
+
+        This is the log's `mark_dirty`, which it calls once each time it changes from clean to
+        dirty.
+        """
         self._dirty.append(log)
         if not self._scheduled:
             self._scheduled = True
             self._schedule(self._drain)
 
     def flush(self, log: Log, done: Flushed) -> None:
-        """Call `done(None)` once all that is appended now is durable in the log's own files,
-        whatever the mode.
+        """Call `done(None)` once everything appended so far is synced in the log's segments.
 
-        `done(error)` when the directory fails first.
+        This holds in both ack modes. If the directory fails first, `done` is called with the error.
         """
         if log.offline is not None:
             done(StorageError(f"{log.path} is offline"))
@@ -132,29 +166,35 @@ class LogWriter:
                 self.syncer.start()
 
     def clear_journal(self, directory: str, done: Cleared) -> None:
-        """`Journal.clear`. Call it before positions in a log's last segment get another meaning."""
+        """Empty a directory's journal (`Journal.clear`), and then call `done`.
+
+        Journal entries name positions in segment files. So call this before the bytes at such a
+        position can change, as in a truncation.
+        """
         if directory in self._journals:
             self._journals[directory].clear(done)
         else:
             done(None)
 
     def abandon(self, directory: str, error: OSError) -> None:
-        """Leave the journal of a directory alone from now on. If it fails, call this before its logs do."""
+        """Stop all work on a directory's journal. If the directory fails, call this before
+        `Log.fail`.
+        """
         if directory in self._journals:
             self._journals[directory].abandon(error)
 
     def release(self, log: Log, then: Callable[[], None]) -> None:
         """Call `then` once no job on the executor works on the files of `log`.
 
-        Only for a log that takes no more appends (failed, blocked). Only then may its files be cut
-        or its directory be renamed: a job that found a missing file would take the whole log
-        directory offline.
+        The log must take no more appends, because it has failed or is blocked. Its files may be
+        truncated, or its directory renamed, only after `then` is called. A job that found a file
+        missing would take the whole log directory offline.
         """
         log.sync.released.append(then)
         log.sync.call_released()
 
     def hold(self, log: Log) -> None:
-        """A job on the executor is about to work on the files of `log`."""
+        """Record that a job on the executor works on the files of `log`, so that `release` waits."""
         log.sync.held += 1
 
     def unhold(self, log: Log) -> None:
@@ -163,7 +203,7 @@ class LogWriter:
         log.sync.call_released()
 
     def resume(self, log: Log) -> None:
-        """Write a log again whose `sync.paused` was set."""
+        """Resume the writes of a log whose `sync.paused` was set."""
         log.sync.paused = False
         log.sync.call_released()
         self._drain_soon()
@@ -173,13 +213,17 @@ class LogWriter:
 
     @property
     def full(self) -> bool:
-        """Whether appends to a log whose `sync.busy` is set should wait (`when_capacity`): the executor
-        is behind, and all that it has not written is in memory."""
+        """Whether too many bytes wait in memory because the executor's writes have fallen behind.
+
+        If so, appends to a log whose `sync.busy` is set should wait (`when_capacity`).
+        """
         behind = sum(log.pending_bytes for log in self._dirty if log.sync.busy)
         return self._writing_bytes + behind > self.waiting_max
 
     def when_capacity(self, then: Callable[[], None]) -> None:
-        """Call `then` when the next round on the executor has ended. `full` may be false then."""
+        """Call `then` when the next round on the executor has ended, so that it can check `full`
+        again.
+        """
         self._capacity_waiters.append(then)
 
     @property
@@ -189,7 +233,7 @@ class LogWriter:
 
     @property
     def oldest_job(self) -> object:
-        """A token for the oldest round on an executor, or None."""
+        """An object that identifies the oldest write or sync job on an executor, or None."""
         return next(iter(self.syncer.jobs), None)
 
     def _now_ms(self) -> int:
@@ -201,13 +245,16 @@ class LogWriter:
             self._schedule(self._drain)
 
     def _drain(self) -> None:
-        """One write round over all dirty logs that are in no other."""
+        """Run one round: write all dirty logs that are not still being written, and start the
+        syncs.
+        """
         self._scheduled = False
         dirty, self._dirty = self._dirty, []
         logs: list[Log] = []
         for log in dirty:
             if log.sync.busy or log.sync.paused:
-                self._dirty.append(log)  # `_wrote` schedules again when its round ends
+                # `_wrote` schedules a round when the log's write ends.
+                self._dirty.append(log)
             elif log.offline is None:
                 logs.append(log)
         now_ms, cached = self._now_ms(), self.cache.size
@@ -229,12 +276,12 @@ class LogWriter:
                 log.on_progress()
         if self._awaited:
             self._tell_stored()
-        # Last: the thread that this wakes needs the GIL before it can begin.
+        # This comes last, because the thread that it wakes cannot begin until it gets the GIL.
         for journal in self._journals.values():
             journal.sync()
 
     def _write_to_journals(self, logs: list[Log]) -> list[Log]:
-        """One frame for each directory. Returns the logs that are left."""
+        """Write one journal frame for each directory. Returns the logs that could not be journaled."""
         left: list[Log] = []
         while logs:
             directory = logs[0].directory
@@ -297,7 +344,10 @@ class LogWriter:
         return journal
 
     def _store(self, ends: Ends, then: Callable[[], None]) -> None:
-        """See `tail.Store`. It never calls back at once."""
+        """Write each log to its segments up to its offset in `ends`, and then call `then`.
+
+        This implements `tail.Store`. It never calls `then` before it returns.
+        """
         behind = [(log, end) for log, end in ends.items() if not _is_stored(log, end)]
         self._due.update((log, None) for log, _ in behind)
         self._awaited.append((behind, then))
@@ -359,7 +409,8 @@ class LogWriter:
             pieces = log.take()
             nbytes += pieces[0].end_position - pieces[0].position + LITTLE_BYTES
             try:
-                write_pieces(self._disk, self._pool.get, pieces, synced=False)  # none is a roll
+                # No piece here ends a segment.
+                write_pieces(self._disk, self._pool.get, pieces, synced=False)
             except Exhausted:
                 left.append((log, pieces, _in_order(log)))
             except OSError as error:
@@ -371,8 +422,11 @@ class LogWriter:
         self._overdue_ms += self._now_ms() - began_ms - nbytes // SLOW_BYTES_PER_MS
 
     def _note_time(self) -> None:
-        """One slow round may only have been preempted; two in a row mean that the device throttles
-        writers."""
+        """Move writes to the executor for a while if two rounds in a row were slow.
+
+        One slow round may only mean that the process was preempted. Two mean that the device
+        throttles its writers.
+        """
         slow, self._overdue_ms = self._overdue_ms > SLOW_WRITE_MS, 0
         if slow and self._was_slow:
             self._not_inline_before = self._now_ms() + COOL_DOWN_MS
@@ -391,7 +445,8 @@ class LogWriter:
                 total += piece.end_position - piece.position
             path = pieces[0].segment.path + names.LOG
             if not pieces[0].new and len(files) < self._max_pinned:
-                with suppress(OSError):  # the job opens it then, and waits or reports the error
+                # On failure the job opens the file, and waits or reports the error.
+                with suppress(OSError):
                     files[path] = self._pool.pin(path)
         self._writing_bytes += total
         job = object()
@@ -411,7 +466,7 @@ class LogWriter:
         failed: dict[Log, OSError] | None,
         error: BaseException | None,
     ) -> None:
-        """An executor round of `total` bytes ended."""
+        """Apply the result of a round of `total` bytes that ran on the executor."""
         if error is not None:
             raise error  # not an OSError: a bug of ours
         self._writing_bytes -= total
@@ -440,10 +495,13 @@ class LogWriter:
 
 
 def _is_stored(log: Log, offset: int) -> bool:
-    """Whether the wait is over: the offset is in a segment, or the log failed or was truncated."""
+    """Whether a wait for `offset` is over: it is in a segment, or the log failed or was truncated."""
     return log.offline is not None or log.stored_offset >= min(offset, log.written_offset)
 
 
 def _in_order(log: Log) -> bool:
-    """Whether a segment has to be durable before the next one is made: a journal restores only the last."""
+    """Whether each segment has to be synced before the next one is created.
+
+    The reason is that a journal can restore only a log's last segment.
+    """
     return log.syncs or log.journaled

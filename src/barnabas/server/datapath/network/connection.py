@@ -1,8 +1,47 @@
-"""One accepted connection: bytes to frames, order of responses, back-pressure, traffic class.
+"""`Connection`: one accepted socket. It splits bytes into requests, and orders their responses.
 
-Responses leave in the order of the requests. Produce requests may overlap each other, since appends
-happen in arrival order anyway, and so may heartbeats and commits. Any other request starts only
-when those before it are answered.
+A request moves through these stages. A frame is a request's bytes with their size in front.
+
+| stage       | field       | the request is                                                   |
+|-------------|-------------|------------------------------------------------------------------|
+| arriving    | `_frame`    | an incomplete frame                                              |
+| unsplit     | `_uncut`    | in bytes left for the next iteration of the event loop           |
+| queued      | `backlog`   | complete, but not allowed to start yet                           |
+| in progress | `pending`   | started, and waiting for its response or for earlier responses   |
+| answered    | `responses` | finished, and its response waits to be written to the socket     |
+
+Most requests skip every wait: the handler returns the response, which is written in the same call.
+
+Order. Responses leave in the order of the requests, as Kafka's protocol requires. A Produce may
+start while earlier ones wait for their acks, since appends happen in arrival order anyway.
+Heartbeats and offset commits may overlap each other too. Any other request is `exclusive`: it
+starts when all earlier ones are answered, and blocks later ones until it is answered itself.
+
+Backpressure. `update_reading` pauses the socket (`_paused`) while the client does not read its
+responses (`responses.blocked`), while the client is throttled (`_mute`), while the arriving frame
+waits for memory (`memory_budget.py`), or while the backlog is too large or bytes are unsplit. A
+paused socket cannot notice a disconnect. So a Fetch that waits for records is then answered early,
+unless the client is not reading or the pause is only for unsplit bytes.
+
+The end. Three flags describe how far a connection has ended:
+
+| flag      | set when                          | effect                                           |
+|-----------|-----------------------------------|--------------------------------------------------|
+| `_ended`  | the client sends EOF              | nothing more is read. Received requests are      |
+|           |                                   | still answered, and then the node closes         |
+| `_closed` | the node calls `close` or `fail`, | no more responses are sent. Unless `_left` is    |
+|           | or the socket is lost             | set, all queued requests are dropped             |
+| `_left`   | the socket is lost while requests | the backlog still runs, without responses.       |
+|           | are in the backlog                | `_closed` is set as well                         |
+
+`_left` exists because a producer with acks=0 may send its records and disconnect immediately.
+Requests that matter only to their sender (`DROPPED_ON_CLOSE`) are skipped, and a protocol error
+clears the flag. The property `ended` returns `_ended`. The properties `closed` and `gone` are
+synonyms, and both return `_closed`.
+
+Invariant: every byte in `_frame`, `_uncut` and `backlog`, and the frame of every pending Produce,
+is counted in `memory`. That budget belongs to the connection's traffic class, so the class can
+change (`promote`) only while the connection holds no memory.
 """
 
 from __future__ import annotations
@@ -73,12 +112,12 @@ DROPPED_ON_CLOSE: Final = {
 
 
 Frame: TypeAlias = bytes | bytearray
-"""A request with its size in front. Only a very large one stays in the bytearray that received it."""
+"""A request with its size in front. Only a very large frame stays in its receive `bytearray`."""
 
 
 @final
 class Connection:
-    """The receiving side of a client socket (`ports.StreamProtocol`)."""
+    """The server's end of one connection (a `ports.StreamProtocol`)."""
 
     __slots__ = (
         "_backlog_bytes",
@@ -119,14 +158,15 @@ class Connection:
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
         self._now_ns: Callable[[], int] = context.now_ns
-        #: CLIENT, REPLICA or CONTROLLER (`promote`), and the memory of that class.
+        #: CLIENT, or after `promote` REPLICA or CONTROLLER. `memory` is the budget of that class.
         self.traffic_class: int = CLIENT
         self.memory: MemoryBudget = context.budgets[CLIENT]
         self._scratch = context.scratch
         self.responses = ResponseQueue(context)
         self._frame: PartialFrame | None = None
         self._trusted = FRAME_FIRST_BYTES
-        #: Received bytes beyond the `REQUESTS_AT_ONCE` that one loop iteration starts.
+        #: Received bytes that are not split into frames yet, because one iteration of the event
+        #: loop starts at most `REQUESTS_AT_ONCE` requests.
         self._uncut = bytearray()
         self._mute: Mute | None = None
         self._closed = False
@@ -144,37 +184,38 @@ class Connection:
         self.client_id = ""
         self.header_tail = b""
         self.principal = context.principal
-        #: The login, on a listener with TLS or SASL; it decides which requests are served.
+        #: The login state, on a listener with TLS or SASL. It decides which requests are served.
         self.session: Session | None = None
         self._table: dict[tuple[int, int], ApiRoute] = context.table
         self._logging_in = False
         self._max_frame: int = context.max_request_bytes
         self.local = ("", 0)
-        #: A long-polling Fetch, which is abandoned when the client disconnects.
+        #: The long-polling request, such as a Fetch, that is abandoned if the client disconnects.
         self.parked: Parked | None = None
-        #: `fetch_sessions.Kept`, of the last Fetch without a session.
+        #: The partitions of the last Fetch without a session, kept for reuse
+        #: (`fetch_sessions.Kept`).
         self.last_fetch: Callable[[tuple[int, int] | None], Any] | None = None
-        #: Called when the socket is gone; the controller watches heartbeat connections with it.
+        #: Called when the socket is lost. The controller uses it to watch heartbeat connections.
         self.on_lost: Callable[[], None] | None = None
 
     @property
     def tick(self) -> int:
-        """How many times the listener has checked its connections so far."""
+        """The number of periodic checks (sweeps) that the listener has made. It serves as a clock."""
         return self._context.tick
 
     @property
     def listener_name(self) -> str:
-        """The listener that the client reached."""
+        """The name of the listener that accepted this connection."""
         return self._context.name
 
     @property
     def quotas(self) -> Quotas:
-        """The client's quotas."""
+        """The node's client quotas."""
         return self._context.quotas
 
     @property
     def on_controller(self) -> bool:
-        """Whether that is a controller listener."""
+        """Whether this connection was accepted by a controller listener."""
         return self._context.controller
 
     @property
@@ -183,9 +224,9 @@ class Connection:
         return self._context.served_keys
 
     def promote(self) -> None:
-        """The peer claims to be a node: raise its traffic class if it has ClusterAction.
+        """Raise the traffic class of a peer that claims to be a node, if it has ClusterAction.
 
-        A connection that holds memory stays in its class; the next call tries again.
+        A connection that holds memory stays in its class for now. The next call tries again.
         """
         if self.traffic_class != CLIENT or self.held or self.pending or self.responses.holds:
             return
@@ -196,7 +237,7 @@ class Connection:
             self.responses.promote(self.memory)
 
     def restrict(self, first_login_bytes: int | None = None) -> None:
-        """Serve only the requests of a login; before the first one, only small frames."""
+        """Serve only login requests until `admit`. A first login also limits the frame size."""
         self._table = self._context.login_table
         if first_login_bytes is not None:
             self._logging_in = True
@@ -204,19 +245,19 @@ class Connection:
 
     @property
     def closed(self) -> bool:
-        """Whether the connection has ended."""
+        """Whether the connection is closed, so that no more responses can be sent."""
         return self._closed
 
     def admit(self, principal: Principal) -> None:
-        """The peer has logged in."""
+        """Serve all requests, because the peer has logged in as `principal`."""
         self.principal = principal
         self._table = self._context.table
         self._logging_in = False
         self._max_frame = self._context.max_request_bytes
-        self.header_tail = b""  # the next header decides the traffic class
+        self.header_tail = b""  # forces the next header to be parsed, which may promote the peer
 
     def send_frame(self, data: Buffer) -> None:
-        """Send bytes of a login behind the responses that are ready."""
+        """Send a frame of a login exchange, after any responses that are ready."""
         transport = self.responses.transport
         if transport is not None and not self._closed:
             self.responses.flush(at_once=True)
@@ -225,7 +266,7 @@ class Connection:
     # -- transport callbacks ---------------------------------------------------------------------
 
     def connection_made(self, transport: Transport) -> None:
-        """A client connected."""
+        """Register a new connection with its listener, which may refuse it."""
         self.responses.transport = transport
         self.peer = transport.peer
         self.local = transport.local
@@ -239,7 +280,7 @@ class Connection:
             self._wait_to_begin()
 
     def connection_lost(self, error: BaseException | None) -> None:
-        """Drop the parked requests, except those that other clients wait for."""
+        """Handle the loss of the socket: drop all requests, unless a backlog is left to run."""
         if self.session is not None:
             self.session.end()
             if isinstance(error, TlsFailed):
@@ -248,7 +289,7 @@ class Connection:
         self._closed = True
         self.responses.clear()
         if self._left:
-            self._frame_done()  # it will never be whole
+            self._frame_done()  # the partial frame can never be completed
             self._drain_backlog()
             self._context.clock.call_later(MEMBER_GONE_MS, self._abandon_waiting)
         else:
@@ -264,7 +305,7 @@ class Connection:
             self.on_lost()
 
     def _leave(self) -> None:
-        """Execute the requests of a disconnected client, such as with acks=0, without responding."""
+        """If the lost socket leaves complete requests behind, set `_left` so that they still run."""
         self._end_mute()
         if self._uncut and not self._closed:
             self._cut_the_rest()
@@ -274,9 +315,10 @@ class Connection:
                 self.parked.hurry()
 
     def _wait_to_begin(self) -> None:
-        """Hold requests behind a placeholder until the listener serves.
+        """Make requests wait behind a placeholder request until the listener starts serving.
 
-        Pausing the transport here would have no effect, because uvloop reads at once.
+        Pausing the transport here would have no effect, because uvloop always starts reading a new
+        connection.
         """
         before_all = Request(self, b"", -1, -1, 0, 0)
         self._park(before_all)
@@ -294,8 +336,11 @@ class Connection:
         return not self._closed
 
     def _abandon_waiting(self) -> None:
-        """After the client has left, stop waiting for other group members, which would block the
-        close and the backlog. Once closed, also abandon any request in `DROPPED_ON_CLOSE`."""
+        """End a wait that has gone on for `MEMBER_GONE_MS` after the client's EOF or disconnect.
+
+        A JoinGroup or SyncGroup waits for other members, and would block the close and the backlog.
+        Once the connection is closed, any request in `DROPPED_ON_CLOSE` is abandoned too.
+        """
         asks = bool(self.pending) and self.pending[0].api_key in DROPPED_ON_CLOSE
         if self._awaits_members or (self._closed and asks):
             if self.parked is not None:
@@ -310,12 +355,12 @@ class Connection:
             self._context.clock.call_later(MEMBER_GONE_MS, self._abandon_waiting)
 
     def pause_writing(self) -> None:
-        """The client does not read: take nothing more from it."""
+        """Stop reading requests, because the client is not reading its responses."""
         self.responses.block()
         self.update_reading()
 
     def resume_writing(self) -> None:
-        """The client reads again."""
+        """Resume reading and starting requests, because the client has read its responses."""
         self.responses.unblock()
         self._drain_backlog()
         self.update_reading()
@@ -331,7 +376,9 @@ class Connection:
     # -- frames ----------------------------------------------------------------------------------
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Memory for the next bytes: the rest of the started frame, or the listener's scratch."""
+        """The buffer for the next read: the rest of a partial frame, or the listener's shared
+        buffer.
+        """
         del sizehint
         frame = self._frame
         if frame is None:
@@ -341,7 +388,7 @@ class Connection:
         return frame.space()
 
     def buffer_updated(self, nbytes: int, scratch: memoryview | None = None) -> None:
-        """`nbytes` arrived in the memory that `get_buffer` gave."""
+        """Process `nbytes` that arrived in the buffer from `get_buffer`, or in `scratch` if given."""
         self.active_tick = self._context.tick
         responses = self.responses
         meter = responses.meter
@@ -363,10 +410,7 @@ class Connection:
             meter.end()
 
     def _split(self, scratch: memoryview, nbytes: int) -> None:
-        """Cut whole frames (size prefix included) out of a read; keep an incomplete one.
-
-        At most `REQUESTS_AT_ONCE` are started; the rest wait for later loop iterations.
-        """
+        """Split received bytes into frames, start up to `REQUESTS_AT_ONCE`, and keep the rest."""
         if self._uncut:
             self._defer_bytes(scratch[:nbytes])
             return
@@ -401,7 +445,7 @@ class Connection:
         return memoryview(uncut)
 
     def _cut_the_rest(self) -> None:
-        """The client is gone: move all remaining whole frames to the backlog."""
+        """Move all complete frames from `_uncut` to the backlog, after the client has disconnected."""
         rest, pos = self._take_uncut(), 0
         while len(rest) - pos >= 4 and (size := _SIZE.unpack_from(rest, pos)[0]) >= 8:
             end = pos + 4 + size
@@ -411,14 +455,14 @@ class Connection:
             pos = end
 
     def _resume_split(self) -> None:
-        """Start the next buffered requests, in a later iteration of the loop."""
+        """Start the next requests from `_uncut`, in a later iteration of the event loop."""
         uncut = self._take_uncut()
         if uncut and not self._closed:
             self.buffer_updated(len(uncut), uncut)
             self.update_reading()
 
     def _keep(self, rest: memoryview) -> None:
-        """Start a frame that has not arrived whole."""
+        """Keep the first bytes of a frame until the rest arrives."""
         frame = PartialFrame(self, self.memory, rest, self._trusted, self._context.tick)
         self._frame = frame
         if self._mute is not None:
@@ -427,7 +471,7 @@ class Connection:
             self.update_reading()
 
     def _frame_done(self) -> None:
-        """The started frame is whole, or will never be."""
+        """Stop tracking the partial frame, because it is complete or will never be."""
         frame, self._frame = self._frame, None
         if frame is not None:
             frame.release()
@@ -440,7 +484,7 @@ class Connection:
             transport.expect(n)
 
     def _continue(self, frame: PartialFrame, nbytes: int) -> None:
-        """More of a started frame arrived."""
+        """Handle more bytes of the partial frame, and pass the frame on once it is complete."""
         frame.filled = filled = frame.filled + nbytes
         if filled < 4:
             self._expect(frame, 4 - filled)
@@ -464,11 +508,15 @@ class Connection:
         if filled == 4 + size == len(data):
             self._receive(bytes(data) if filled <= WHOLE_FRAME_BYTES else data)
         else:
-            # The size was unknown when the buffer was made: it may hold the next frames too.
+            # The buffer was allocated before the frame's size was known, so it may hold later
+            # frames too.
             self._split(memoryview(data), filled)
 
     def _check_kind(self, frame: PartialFrame) -> None:
-        """Only a Produce may be this large. Every such frame grows, and so passes this check."""
+        """Refuse a frame above `PLAIN_REQUEST_BYTES` unless it is a Produce.
+
+        The check runs when a frame's buffer has to grow, which happens to every frame of that size.
+        """
         (key,) = _KEY.unpack_from(frame.data, 4)
         if key != ProduceRequest.API_KEY:
             raise ProtocolError(
@@ -502,7 +550,7 @@ class Connection:
         self.memory.used += len(frame)
 
     def _must_wait(self, frame: Frame) -> bool:
-        """Whether a request has to wait for those before it, which are unanswered."""
+        """Whether a request has to stay in the backlog because earlier ones are still unanswered."""
         pending = self.pending
         head = frame if isinstance(frame, bytes) else start_of(frame)
         if self._pending_other or head[4] or OVERLAP[head[5]] != OVERLAP[pending[-1].api_key]:
@@ -510,6 +558,7 @@ class Connection:
         return len(pending) >= PENDING_REQUESTS or self._pending_bytes >= PENDING_BYTES
 
     def _start(self, frame: Frame, arrived_ns: int | None) -> None:
+        """Parse a request's header, call its handler, and queue the response or park the request."""
         head = frame if isinstance(frame, bytes) else start_of(frame)
         api_key, api_version = int(read_i16_be(head, 4)), int(read_i16_be(head, 6))
         context = self._context
@@ -520,7 +569,8 @@ class Connection:
             entry = context.unknown(api_key, api_version)
         tail = self.header_tail
         body = 12 + len(tail)
-        # The client id repeats from one request to the next: compare it, do not decode it.
+        # The client id rarely changes between requests, so compare its bytes instead of decoding
+        # it.
         if not tail or head[12:body] != tail:
             body = context.parse_header(self, frame)
         elif entry.flexible:
@@ -552,7 +602,7 @@ class Connection:
             self.responses.done.append(request)
 
     def _park(self, request: Request) -> None:
-        """Keep the request's place in the order of answers."""
+        """Add a request to `pending`, which keeps its position in the order of responses."""
         if not self._closed or self._left:
             self.pending.append(request)
             self._pending_other |= request.exclusive
@@ -570,7 +620,7 @@ class Connection:
         request.forget_frame()
 
     def release(self, request: Request) -> None:
-        """An exclusive Produce has appended its records: later ones need not wait for its acks."""
+        """Let later Produce requests start, because an exclusive one has now appended its records."""
         request.exclusive = False
         self._pending_other = any(each.exclusive for each in self.pending)
         if self.backlog and not self._closed:
@@ -578,7 +628,9 @@ class Connection:
             self.update_reading()
 
     def settled(self, request: Request) -> None:
-        """A parked request has its response: send all that are ready, in order."""
+        """Called when a pending request has its response. Sends all responses that are ready, in
+        order.
+        """
         pending = self.pending
         if not pending or (self._closed and not self._left):
             return
@@ -604,7 +656,7 @@ class Connection:
         responses = self.responses
         meter = responses.meter
         if request.exclusive and not (pending or self.backlog) and (meter is None or meter.runs):
-            responses.flush()  # no other answer could leave with it
+            responses.flush()  # no other response could share this write
         else:
             responses.flush_soon()
         if self.backlog or self._ended:
@@ -612,6 +664,7 @@ class Connection:
             self.update_reading()
 
     def _drain_backlog(self) -> None:
+        """Start requests from the backlog until one has to wait. `_draining`: more follow soon."""
         backlog, left = self.backlog, REQUESTS_AT_ONCE
         if self._draining:
             return
@@ -649,7 +702,7 @@ class Connection:
     # -- reading -----------------------------------------------------------------------------------
 
     def update_reading(self) -> None:
-        """Pause or resume reading, depending on queued frames, unsent responses and memory."""
+        """Pause or resume reading. After the client's EOF, close once everything is answered."""
         responses = self.responses
         transport = responses.transport
         if transport is None or self._closed:
@@ -667,7 +720,7 @@ class Connection:
             or self._backlog_bytes > (0 if self.memory.tight else BACKLOG_BYTES)
             or len(self.backlog) > BACKLOG_FRAMES
         )
-        # What is not cut into frames yet will be soon: no reason to answer a Fetch early.
+        # A pause for unsplit bytes is brief, so it is no reason to answer a waiting Fetch early.
         hurry = stop and self.parked is not None and not responses.blocked
         stop = stop or bool(self._uncut)
         if stop != self._paused:
@@ -677,8 +730,11 @@ class Connection:
             self._context.call_soon(self._hurry)
 
     def mute(self, ms: int | None) -> None:
-        """Stop reading and starting requests for `ms`. None, for a new connection: until `unmute`.
-        (The loop always reads a new connection, so the pause begins with its first bytes.)"""
+        """Stop reading and starting requests for `ms`, or until `unmute` if `ms` is None.
+
+        None is for a new connection. The event loop always reads a new connection, so its pause
+        begins when its first bytes arrive.
+        """
         if self._closed or self._left:
             return
         if self._mute is None:
@@ -691,7 +747,7 @@ class Connection:
             self.update_reading()
 
     def unmute(self) -> None:
-        """Resume. Queued requests are timed as if they arrived now."""
+        """Resume reading and starting requests. Queued requests are timed as if they arrived now."""
         self._end_mute()
         now_ns = self._now_ns()
         self.backlog = deque((frame, now_ns) for frame, _ in self.backlog)
@@ -707,7 +763,7 @@ class Connection:
             del self._context.muted[self]
 
     def _hurry(self) -> None:
-        """End a parked Fetch early: a paused connection cannot detect a disconnect."""
+        """Answer a waiting Fetch early, because a paused connection cannot detect a disconnect."""
         if self._paused and self.parked is not None:
             self.parked.hurry()
 
@@ -715,12 +771,12 @@ class Connection:
 
     @property
     def gone(self) -> bool:
-        """Whether the connection is closed."""
+        """Whether the connection is closed. This is the same as `closed`."""
         return self._closed
 
     @property
     def ended(self) -> bool:
-        """Whether the client will send no more."""
+        """Whether the client has sent EOF. It may still be reading responses."""
         return self._ended
 
     @property
@@ -729,16 +785,18 @@ class Connection:
 
     @property
     def busy(self) -> bool:
-        """Whether unanswered requests exempt the connection from the idle timeout. Throttled
-        requests do not, nor does a group request on a paused connection: both may outlast their
-        client."""
+        """Whether unanswered requests exempt the connection from the idle timeout.
+
+        Requests that are held back by throttling do not count, and neither does a JoinGroup or
+        SyncGroup on a paused connection. Their client may have disconnected unnoticed.
+        """
         if self._paused and self._awaits_members:
             return False
         return bool(self.pending or ((self.backlog or self._uncut) and not self._mute))
 
     @property
     def held(self) -> int:
-        """Bytes of requests that have not begun."""
+        """The bytes of received requests that have not started yet."""
         return (
             self._backlog_bytes
             + len(self._uncut)
@@ -747,7 +805,7 @@ class Connection:
 
     @property
     def hinders(self) -> str | None:
-        """The reason to close the connection while others wait for its memory, if there is one."""
+        """Why this connection should be closed to free memory that others wait for, or None."""
         context, frame = self._context, self._frame
         waited_for = self.memory.frames_wait and not self._paused
         if waited_for and frame is not None and frame.crawls(context.tick):
@@ -758,14 +816,14 @@ class Connection:
         return f"the client does not read its answers, {unsent} bytes" if unsent else None
 
     def fail(self, reason: str) -> None:
-        """The peer broke the protocol or a limit: one log line, and the connection ends."""
+        """Log a warning and close the connection, because the peer broke the protocol or a limit."""
         if not self._closed:
             log.warning("closing connection from %s:%s: %s", *self.peer[:2], reason)
         self._left = False
         self.close()
 
     def close(self) -> None:
-        """Send what is queued, then close; a client that does not read gets nothing more."""
+        """Send the queued responses and close. If the client is not reading, they are dropped."""
         if not self._left:
             self._release_frames()
         responses, transport = self.responses, self.responses.transport

@@ -1,17 +1,27 @@
-"""Bounds the memory that connections hold together: incoming frames and unsent responses.
+"""`MemoryBudget`: limits the memory that connections use for requests and responses.
 
-Frames: a connection holds only what has arrived (`connection.py`), and all share one budget. A
-connection whose frame would exceed it is paused. One waiting frame at a time may exceed the budget,
-alternately the most complete and the oldest, so that none starves. While frames wait, connections
-that hold memory without progress are closed.
+Each traffic class (controller, replica, client) has its own budget. Otherwise producers that wait
+for acks=all could keep a follower's Fetch from being read. A budget counts three things:
 
-Frames that throttled clients (`mute.py`) sent earlier have a separate budget, so that they do not
-block other clients.
+| counter  | what it counts                                  | over the limit                     |
+|----------|-------------------------------------------------|------------------------------------|
+| `used`   | frames that are incomplete or not yet started   | a frame that has to grow waits     |
+| `parked` | frames of Produce requests that wait for acks   | `crowded`: all such frames wait    |
+| `unsent` | responses that clients have not read            | Fetch responses become smaller     |
 
-Complete Produce requests keep their frames until they are answered. Above their own limit
-(`crowded`) no frame grows. They complete without any client's help, so this cannot deadlock.
+A frame is a request's bytes. Its buffer grows as the bytes arrive
+(`server/network/partial_frame.py`), and its connection is paused while it waits for memory.
 
-Responses: unread responses stay in memory. The more there are, the less the next Fetch returns.
+These rules keep the waits from lasting for ever:
+
+* One frame at a time (`_overdrawn`) may exceed the budget, since otherwise incomplete frames could
+  fill it and block each other. The waiting frame that is closest to completion and the oldest one
+  are chosen alternately, so that none starves.
+* While frames wait, the listener closes connections that hold memory without making progress
+  (`Connection.hinders`).
+* Waiting Produce requests complete without any client's help, so `crowded` cannot cause a deadlock.
+* Frames that throttled clients (`server/network/mute.py`) have already sent get a separate
+  allowance, so that they do not block other clients.
 """
 
 from __future__ import annotations
@@ -36,23 +46,23 @@ DISK_READS: Final = 8
 
 
 class FrameReader(Protocol):
-    """A connection whose frame wants memory."""
+    """An incomplete frame that needs more memory to receive the rest of its bytes."""
 
     @property
     def wanted(self) -> int:
-        """Bytes that it needs to go on."""
+        """The number of bytes by which the frame's buffer has to grow next."""
 
     @property
     def lacking(self) -> int:
-        """Bytes that have not arrived yet."""
+        """The number of the frame's bytes that have not arrived yet."""
 
     def granted(self) -> None:
-        """Take them and go on."""
+        """Called when the frame may allocate the `wanted` bytes and continue."""
 
 
 @final
 class MemoryBudget:
-    """Counts the bytes of unfinished and waiting frames, and of answers that clients do not take."""
+    """The memory of one traffic class: received frames, and responses that are not read yet."""
 
     __slots__ = (
         "_muted",
@@ -80,19 +90,21 @@ class MemoryBudget:
     ) -> None:
         self._unsent_limit = unsent_limit
         self.limit = self._own_limit = limit
-        #: `ports.Machine.resize`, for frames.
+        #: The function that grows a frame's buffer (`ports.Machine.resize`).
         self.resize = resize
-        #: Throttled connections exceed their separate budget while other frames wait.
+        #: Whether throttled connections exceed their separate allowance while other frames wait.
         self.muted_too_much = False
-        #: Bytes of frames that are incomplete or wait for their turn.
+        #: Bytes of frames that are incomplete, wait to be started, or are being decoded.
         self.used = 0
-        #: Bytes of Produce requests that wait for their answer, and whether those are too many.
+        #: Bytes of Produce requests that wait for their response. `crowded` is set while they
+        #: exceed `parked_limit`.
         self.parked = 0
         self.parked_limit: int = PARKED_BYTES
         self.crowded = False
-        #: Bytes of answers queued at clients that do not read.
+        #: Bytes of responses that clients have not read yet.
         self.unsent = 0
-        #: By volume. A Fetch holds it while it reads uncached pages, which `unsent` does not count.
+        #: Limits the concurrent reads of uncached pages on each volume. A Fetch holds the semaphore
+        #: during such a read, whose memory `unsent` does not count.
         self.disk_reads: defaultdict[object, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(DISK_READS)
         )
@@ -113,7 +125,7 @@ class MemoryBudget:
 
     @property
     def answers_wait(self) -> bool:
-        """Whether clients that do not read hold so much that Fetch gets the least."""
+        """Whether unread responses use so much memory that a Fetch gets only the minimum size."""
         return self.unsent > self._unsent_limit - FETCH_LEAST_BYTES
 
     def may_grow(self, reader: FrameReader, more: int) -> bool:
@@ -127,7 +139,7 @@ class MemoryBudget:
         return False
 
     def give_up(self, reader: FrameReader) -> None:
-        """The reader's frame is complete or its connection gone: it waits for nothing."""
+        """Withdraw a frame's claim to memory, because it is complete, dropped or throttled."""
         self._waiting.pop(reader, None)
         if self._overdrawn is reader:
             self._overdrawn = None
@@ -142,7 +154,9 @@ class MemoryBudget:
         self.muted_too_much = muted > MUTED_BYTES and self.frames_wait
 
     def hold(self, size: int) -> None:
-        """A frame is being read in slices (`time_slicing.py`)."""
+        """Count a complete frame that is still in use, for example while it is decoded in time
+        slices.
+        """
         self.used += size
 
     def release(self, size: int) -> None:
@@ -151,7 +165,7 @@ class MemoryBudget:
         self._grant()
 
     def park(self, size: int) -> None:
-        """A Produce waits, and its frame with it."""
+        """Count the frame of a Produce that waits for its response."""
         self.parked += size
         if self.parked > self.parked_limit:
             self.crowded = True
@@ -166,6 +180,7 @@ class MemoryBudget:
             self._grant()
 
     def _grant(self) -> None:
+        """Give memory to waiting frames, beginning with the one that is closest to completion."""
         while self._waiting and not self.crowded:
             reader = min(self._waiting, key=lambda each: each.lacking)
             if self.used + reader.wanted > self.limit:
@@ -180,12 +195,15 @@ class MemoryBudget:
 
     @property
     def answers_full(self) -> bool:
-        """Whether response memory is exhausted. Then even the first batch, which Kafka always
-        returns, is withheld if it exceeds `FETCH_CROWDED_BYTES`."""
+        """Whether the memory for responses is exhausted.
+
+        A Fetch then withholds even its first batch, which Kafka always returns, if that batch
+        exceeds `FETCH_CROWDED_BYTES`.
+        """
         return self.unsent > 2 * self._unsent_limit
 
     def fetch_bytes(self) -> int:
-        """The most that the next Fetch response may hold."""
+        """The most bytes of records that the next Fetch response may hold."""
         return min(FETCH_RESPONSE_BYTES, max(FETCH_LEAST_BYTES, self._unsent_limit - self.unsent))
 
 

@@ -1,4 +1,4 @@
-"""One request on its way through the server."""
+"""`Request`: what a handler receives, and the calls by which it responds."""
 
 from __future__ import annotations
 
@@ -19,16 +19,19 @@ if TYPE_CHECKING:
 Payload = bytes | bytearray | list[Buffer | Span]
 
 
-#: Produce may overlap Produce, Heartbeat and OffsetCommit each other; by API key. The rest is 0.
+#: Groups of requests that may be in progress together on a connection, indexed by API key. Produce
+#: is group 1, Heartbeat and OffsetCommit are group 2, and all other APIs have 0.
 OVERLAP: Final = bytes({0: 1, 8: 2, 12: 2}.get(key, 0) for key in range(256))
 
-#: JoinGroup and SyncGroup wait for other members, for a time that the client chooses.
+#: The API keys of JoinGroup and SyncGroup, which wait for other members for a time that the client
+#: chooses.
 AWAITS_MEMBERS: Final = frozenset({11, 14})
 
 API_VERSIONS: Final = 18
 
 M = TypeVar("M", bound=Message)
-#: A larger frame is not copied into `bytes`, which is what compiled code reads: only its start is.
+#: Frames up to this size are copied into `bytes`, the only type that compiled code reads. Of a
+#: larger frame, only the start is copied.
 WHOLE_FRAME_BYTES: Final = 4 << 20
 _FRAME_START_BYTES: Final = 64 << 10
 
@@ -43,7 +46,7 @@ class Origin(NamedTuple):
 
 @final
 class ApiRoute:
-    """What serves one version of one API, and how often it did."""
+    """The handler for one version of one API, with its request count and timings."""
 
     __slots__ = ("count", "flexible", "handle", "times")
 
@@ -58,10 +61,10 @@ class ApiRoute:
 
 @final
 class Request:
-    """A frame with its parsed header, and the place where its answer goes.
+    """One request: its frame (the received bytes), its parsed header, and its response.
 
-    A handler either returns the payload at once, or returns `None` and calls `respond` (or
-    `no_response`, or `close`) exactly once later. Answers leave in the order of the requests.
+    A handler either returns the response, or returns `None` and later calls exactly one of
+    `respond`, `no_response` and `close`. Responses leave in the order of the requests.
     """
 
     __slots__ = (
@@ -99,27 +102,29 @@ class Request:
         body: int,
     ) -> None:
         self.connection = connection
-        #: The frame. Of a very large one, only the start: `view` has all of it.
+        #: The frame's bytes. For a very large frame this is only the start, and `view` has all of
+        #: it.
         self.frame = frame if isinstance(frame, bytes) else start_of(frame)
         self._whole: Buffer = frame
-        #: Bytes of the frame, which may be gone (`forget_frame`).
+        #: The size of the frame, which stays valid after `forget_frame`.
         self.size = len(frame)
         self.api_key = api_key
         self.api_version = api_version
         self.correlation_id = correlation_id
         self.body = body
-        #: How long the client allows it to wait.
+        #: How long the client allows the request to wait. This time does not make it a slow
+        #: request.
         self.patience_ns = 0
-        #: No later request may start before this one is answered. False for a Produce (unless it is
-        #: being validated off the loop), and for a Heartbeat or commit on the fast path.
+        #: Whether later requests must wait until this one is answered. False for a Produce, except
+        #: while a task is still appending it, and for a Heartbeat or commit on the fast path.
         self.exclusive = api_key != 0
         self.payload: Payload | None = None
         self.settled = False
         self.origin: Origin | None = None
-        #: If set, it gets the response, or None for no response, in place of the connection.
+        #: If set, this callback receives the response (or None for none) instead of the connection.
         self.relay: Callable[[Payload | None], None] | None = None
-        #: Set on the way (`request_times.py`): arrival, begin and end of the handler's turn on the
-        #: loop, the answer, the answer's turn.
+        #: Timestamps for `request_times.py`: when the request arrived, when its handler was called
+        #: and returned, when its response was ready, and when that was queued for sending.
         self.arrived_ns = self.began_ns = self.left_ns = self.answered_ns = self.taken_ns = 0
 
     @property
@@ -143,12 +148,12 @@ class Request:
 
     @property
     def via_broker(self) -> bool:
-        """Whether the client sent it to a broker listener, of this node or of one that forwarded it."""
+        """Whether the client sent the request to a broker listener, here or on a forwarding node."""
         return self.origin is not None or not self.connection.on_controller
 
     @property
     def client_id(self) -> str:
-        """The client id of the request header; null is the empty string."""
+        """The client id in the request header. A null id is returned as the empty string."""
         return self.connection.client_id if self.origin is None else self.origin.client_id
 
     def decode(self, cls: type[M]) -> M:
@@ -157,7 +162,7 @@ class Request:
         return codec.decode(cls, self.api_version, self.view, self.body, budget=budget)
 
     def decode_in_slices(self, cls: type[M]) -> Generator[None, None, M]:
-        """The same with pauses (`time_slicing.py`); the frame may be forgotten meanwhile."""
+        """Like `decode`, but yields between time slices. `forget_frame` may be called meanwhile."""
         budget = ELEMENTS_OF[self.api_key]
         return codec.decode_in_slices(cls, self.api_version, self.view, self.body, budget=budget)
 
@@ -166,11 +171,11 @@ class Request:
         self.frame = self._whole = b""
 
     def respond(self, payload: Payload) -> None:
-        """Hand in the answer of a parked request; ignored once the connection is gone."""
+        """Supply the response of a request that had to wait. Ignored if the connection is closed."""
         self._settle(payload)
 
     def no_response(self) -> None:
-        """The request (Produce with acks=0) has no answer."""
+        """Finish the request without a response, as for a Produce with acks=0."""
         self._settle(None)
 
     def _settle(self, payload: Payload | None) -> None:
@@ -182,12 +187,12 @@ class Request:
             self.relay(payload)
 
     def close(self, reason: str) -> None:
-        """Close the connection instead of an answer."""
+        """Close the connection instead of responding, and log `reason`."""
         self.connection.fail(reason)
 
 
 def start_of(frame: bytearray) -> bytes:
-    """Enough of a frame for its header, and all of a small one."""
+    """Copy the start of a frame: enough for its header, and all of a small frame."""
     return bytes(memoryview(frame)[:_FRAME_START_BYTES])
 
 
@@ -195,7 +200,9 @@ class Parked(Protocol):
     """A waiting request that can be abandoned or ended early."""
 
     def abandon(self) -> None:
-        """The client is gone."""
+        """Stop waiting without a response, because the client has disconnected."""
 
     def hurry(self) -> None:
-        """Other requests queue behind this one: answer now."""
+        """Respond now with what is available, for example because other requests queue behind this
+        one.
+        """

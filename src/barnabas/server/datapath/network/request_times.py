@@ -1,14 +1,16 @@
-"""Where the time of a request goes, by API, in Kafka's phases.
+"""Measures the time that requests take, for each API, and logs slow requests.
 
-* queue: it lay behind an earlier request of its connection, or behind those of many others
-  (`scheduler.py`);
-* local: its handler ran on the loop;
-* remote: it waited for the disk, for other threads, for data or for the clock;
-* held: its answer waited for the answers before it;
-* sending: until the answers of this turn of the loop were given to the kernel.
+The time is divided into Kafka's phases:
 
-A request that never waits (most do not) has only a local and a sending time. The zeros of the other
-phases are added when metrics are read.
+* queue: the request waited behind an earlier request of its connection, or behind the requests of
+  many other connections (`server/scheduling/scheduler.py`).
+* local: its handler ran on the event loop.
+* remote: it waited for the disk, for other threads, for data or for a timer.
+* held: its response waited for the responses before it.
+* sending: its response waited until the connection's responses were passed to the kernel.
+
+Most requests never wait, and record only a local and a sending time. The zeros for the other phases
+are added when the metrics are read.
 """
 
 from __future__ import annotations
@@ -29,16 +31,17 @@ log = logging.getLogger("barnabas.request")
 
 _bucket_of: Final = partial(bisect_left, BOUNDS_NS)
 _MS: Final = 1_000_000
-#: Lines about slow requests in a number of sweeps of the node (10 s); what is more is only counted.
+#: At most `SLOW_LINES` slow requests are logged in `SLOW_SWEEPS` calls of `sweep`, which is 10 s.
+#: Any further ones are only counted.
 SLOW_LINES: Final = 10
 SLOW_SWEEPS: Final = 40
-#: JoinGroup and SyncGroup wait for other members, as long as it takes.
+#: The API keys of JoinGroup and SyncGroup. Their wait for other members does not count as slow.
 PATIENT: Final = frozenset({11, 14})
 
 
 @final
 class ApiTimes:
-    """The phases of all requests of one API."""
+    """The time distributions of all requests of one API, one for each phase."""
 
     __slots__ = ("held", "local", "name", "queue", "remote", "sending", "total")
 
@@ -56,8 +59,9 @@ class ApiTimes:
 class RequestRecorder:
     """Records the times of answered requests, and logs slow ones.
 
-    `slow_ms` is `barnabas.slow.request.ms`: a request that took longer is worth a warning (-1: none
-    is). Waiting that its client asked for, or that other requests caused, does not count.
+    `slow_ms` is `barnabas.slow.request.ms`. A request that takes longer is logged as a warning, and
+    -1 turns that off. Waits that the client requested, or that earlier requests caused, do not
+    count.
     """
 
     __slots__ = ("_details", "_lines", "_now", "_slow_ns", "_suppressed", "_sweeps", "apis")
@@ -76,13 +80,15 @@ class RequestRecorder:
         self._details = log.isEnabledFor(logging.DEBUG)
 
     def of(self, api_key: int) -> ApiTimes:
-        """The times of one API, for its entries in the tables of all listeners."""
+        """The times of one API. All listeners and all versions of the API share them."""
         if api_key not in self.apis:
             self.apis[api_key] = ApiTimes(API[api_key].name)
         return self.apis[api_key]
 
     def record(self, requests: list[Request]) -> None:
-        """The answers of these have just been given to the kernel (or there is none to give)."""
+        """Record the times of requests whose responses, if any, have just been passed to the
+        kernel.
+        """
         sent = self._now()
         slow = self._slow_ns
         for request in requests:
@@ -116,22 +122,20 @@ class RequestRecorder:
             self._suppressed += 1
 
     def sweep(self) -> None:
-        """Periodically reset the line limit, and log how many lines were suppressed."""
-        self._details = log.isEnabledFor(logging.DEBUG)  # which may change while the node runs
+        """Called periodically. Resets the limit on log lines, and logs how many were suppressed."""
+        self._details = log.isEnabledFor(logging.DEBUG)  # the level can change at run time
         self._sweeps += 1
         if self._sweeps < SLOW_SWEEPS:
             return
         self._sweeps = 0
         self._lines = SLOW_LINES
         if self._suppressed:
-            log.warning(
-                "slow requests without a line of their own", extra={"count": self._suppressed}
-            )
+            log.warning("more slow requests were not logged", extra={"count": self._suppressed})
             self._suppressed = 0
 
 
 def _add(phase: Times, ns: int) -> None:
-    """`Times.add`, without a call of plain Python."""
+    """An inlined `Times.add`, which avoids a call to plain Python."""
     counts: list[int] = phase.counts
     bucket: int = _bucket_of(ns)
     counts[bucket] += 1
@@ -139,7 +143,7 @@ def _add(phase: Times, ns: int) -> None:
 
 
 def _details(request: Request, sent_ns: int) -> dict[str, object]:
-    """What a line about a request holds. The names are a promise: docs/operations.md lists them."""
+    """The fields of a log line about a request. docs/operations.md lists them, so keep the names."""
     connection = request.connection
     return {
         "api": request.entry.times.name,

@@ -1,4 +1,13 @@
-"""The responses of one connection: gathered during an iteration of the loop, sent in one write."""
+"""`ResponseQueue`: collects the responses of one connection, and sends them in one write.
+
+The queue also protects the node from clients that do not read their responses:
+
+* Large responses count against the memory budget (`memory_budget.py`) until they have left the
+  transport's write buffer.
+* `capacity`, the size limit of a Fetch response, starts small. It grows while the client reads each
+  response before it sends its next Fetch, and is reset when the client does not.
+* A large response may have to wait for the scheduler, so that it does not delay small ones.
+"""
 
 from __future__ import annotations
 
@@ -60,31 +69,35 @@ class ResponseQueue:
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
         self._memory: MemoryBudget = context.budgets[CLIENT]
-        #: Buffers, and spans if `_spans` says so.
+        #: What the next flush writes: buffers, and possibly file ranges (`Span`) if `_spans` is
+        #: set.
         self._out: list[Any] = []
         self._spans = False
         self._scheduled = self._queued = self._watched = self._promoted = False
         self._unsent = self._blocked_tick = 0
-        #: The unsent bodies that are shared with other clients.
+        #: The unsent response bodies that are shared with other clients.
         self._shared: list[Body] = []
         #: The size limit of a Fetch response. It starts small and grows while the client keeps up.
         self.capacity = FETCH_FIRST_BYTES
-        #: Positive while the client keeps up with large responses; at 1 it is checked again.
+        #: Positive while the client keeps up with large responses. It counts down the responses for
+        #: which `look` skips its check, which is made again at 1.
         self._spared = 0
         #: The size of the largest response since the last `look`; small ones are ignored.
         self.large = 0
         self.transport: Transport | None = None
-        #: The client does not read.
+        #: Whether the transport's write buffer is full because the client is not reading.
         self.blocked = False
-        #: Its unsent bytes may include a response from the limiter (`response_limiter.py`).
+        #: Whether the unsent bytes may include a large response from `response_limiter.py`.
         self.gated = False
-        #: What was answered since the last flush.
+        #: The requests that were answered since the last flush.
         self.done: list[Request] = []
-        #: Measures the connection's loop time while a request quota exists.
+        #: Measures the connection's time on the event loop while a request quota exists.
         self.meter: Meter | None = None
 
     def promote(self, memory: MemoryBudget) -> None:
-        """The peer is a node: its responses have the full size at once, and are never deferred."""
+        """Treat the peer as a node: it gets full-size responses from the start, and none is
+        deferred.
+        """
         self._settle(0)
         self._memory = memory
         self._promoted = True
@@ -100,7 +113,7 @@ class ResponseQueue:
             out.append(_encode_size(size))
             out.extend(payload)
             if size > UNSENT_NOTED_BYTES:
-                if not self._unsent:  # its time to read begins now
+                if not self._unsent:  # the client's time limit for reading starts now
                     self._blocked_tick = self._context.tick
                 self._settle(self._unsent + size)
                 if isinstance(payload, Common):
@@ -119,16 +132,16 @@ class ResponseQueue:
 
     @property
     def holds(self) -> bool:
-        """Whether the node keeps bytes for the client."""
+        """Whether any response bytes for this client are still queued or in the write buffer."""
         transport = self.transport
         return transport is not None and bool(self._out or transport.get_write_buffer_size())
 
     def look(self) -> None:
         """Check whether the client has read the last large response, and adjust `capacity`."""
         if self._out:
-            return  # it has not even left
+            return  # the response has not been written yet
         if (self._unsent or self.gated) and not self.holds:
-            # A fast reader takes a hundred megabytes before `_recount` looks again.
+            # Release the memory now. A fast reader can read 100 MB before `_recount` runs again.
             self._blocked_tick = self._context.tick
             self.gated = False
             self._settle(0)
@@ -145,15 +158,18 @@ class ResponseQueue:
             self._spared = FETCH_SPARED
 
     def flush_soon(self) -> None:
-        """Send at the end of this turn of the loop."""
+        """Schedule a flush, so that responses that become ready together share one write."""
         if not self._scheduled and self.done:
             self._scheduled = True
             meter = self.meter
             self._context.call_soon(self.flush if meter is None else partial(meter.run, self.flush))
 
     def flush(self, *, at_once: bool = False) -> None:
-        """Send the responses. Large ones wait for the scheduler, unless `at_once` is set or the
-        client keeps up and `_goes_first`."""
+        """Send the queued responses.
+
+        Large ones wait for the scheduler, unless `at_once` is set, the peer is a node, or
+        `_goes_first` allows them.
+        """
         if self._spans and not (at_once or self._promoted or self._goes_first()):
             if not self._queued:
                 self._queued = True
@@ -182,8 +198,11 @@ class ResponseQueue:
             self._context.call_soon(self._recount)
 
     def _goes_first(self) -> bool:
-        """Whether a large answer may leave in this turn of the loop. One from memory does not queue
-        behind those of readers that catch up from files."""
+        """Whether a large response may be sent now, without waiting for the scheduler.
+
+        The client must be keeping up. A response that is entirely in memory then never queues
+        behind those of readers that are catching up from files.
+        """
         if not self._spared or self.large > FETCH_AT_ONCE_BYTES:
             return False
         return self._context.scheduler.try_acquire() or all(
@@ -191,7 +210,7 @@ class ResponseQueue:
         )
 
     def expect_disk_read(self) -> None:
-        """The next response waits for the disk anyway, so it also waits for the scheduler."""
+        """Make the next large response wait for the scheduler, since it waits for the disk anyway."""
         self._spared = 0
 
     def block(self) -> None:
@@ -215,12 +234,15 @@ class ResponseQueue:
         self.done.clear()
 
     def hinders(self) -> int:
-        """The bytes that the client has left unread for too long. Checked when memory is short."""
+        """The unsent bytes, if the client has left them unread for too long, and otherwise 0.
+
+        The listener checks this when memory is short, and closes such connections.
+        """
         patient = self._context.tick - self._blocked_tick < UNSENT_PATIENCE_TICKS
         return 0 if patient else self._unsent
 
     def _settle(self, size: int) -> None:
-        """Tell the node how much of its memory waits here for the client to read."""
+        """Set this connection's unsent bytes to `size`, and update the memory budget."""
         self._memory.unsent += size - self._unsent
         self._unsent = size
         if self._shared and not size:
@@ -238,8 +260,11 @@ class ResponseQueue:
         self._shared.append(body)
 
     def _recount(self) -> None:
-        """Poll until the write buffer is empty. The loop reports a remainder only from 64 KiB on
-        (`block`), but keeps a whole response in memory while one byte is unsent."""
+        """Poll until the write buffer is empty, and then release the unsent bytes from the budget.
+
+        The event loop reports unsent data only from 64 KiB on (`block`), but it keeps a whole
+        response in memory while a single byte of it is unsent.
+        """
         transport = self.transport
         if self.blocked or transport is None:
             self._watched = False

@@ -1,1 +1,15 @@
-"""A partition on this node: appends, waiting writers, fetch sessions, and both sides of replication."""
+"""The partitions on this node: appends, acknowledgements, fetch sessions and replication.
+
+Begin with `partition.py`. Its `HostedPartition` connects a log with its replication state, and with
+the requests that wait for it.
+
+* Producing: `produced_batch.py` describes a batch in a request, `appending.py` checks and appends
+  it, and `waiting.py` holds its acknowledgement until the batch is safe.
+* Fetching: `fetch_sessions.py` remembers what each client fetches, and `fetch_response.py` encodes
+  the response.
+* Replication: `follower_fetch.py` is the leader's side of a follower's Fetch, and `following.py` is
+  the follower's side.
+* Metrics: `topic_counters.py` counts records, bytes and requests.
+
+Opening partitions, ISR proposals, truncation and repairs are in `server/replicas/`.
+"""

@@ -1,7 +1,8 @@
-"""Appends a produced batch as the leader: check, assign an offset, append. No I/O, and no waiting.
+"""Appends a produced batch on the leader: checks it, assigns its offset, and adds it to the log.
 
-A batch that passes its check and continues its producer's sequence is appended without a call of plain
-Python. `replicas/batch_checks.py` judges any other bytes, and `replicas/append.py` any other sequence.
+Nothing here does I/O or waits. A batch that passes its check and continues its producer's sequence
+is appended without a call to plain Python. `server/replicas/batch_checks.py` handles batches that
+do not simply pass, and `server/replicas/append.py` handles all other sequence numbers.
 """
 
 from __future__ import annotations
@@ -36,10 +37,12 @@ if TYPE_CHECKING:
     from barnabas.server.requests.cpu_throttle import CpuThrottle
 
 ACKS_ALL: Final = -1
-#: Compiled kernels check an uncompressed batch up to this size on the loop, in 3 ms at worst.
+#: The largest uncompressed batch that is checked on the event loop. With compiled kernels that
+#: takes 3 ms at worst.
 CHECK_INLINE_BYTES: Final = 2 * 1024 * 1024
-#: Outside time slices, the loop inflates and walks batches for at most this long in a row, and at most
-#: `SLOW_CHECK_SHARE` times as long as it does other things.
+#: Limits on slow checks, which decompress a batch or examine its records one by one. Outside time
+#: slices, the event loop spends at most `SLOW_CHECK_BURST_NS` on them in a row, and at most
+#: `SLOW_CHECK_SHARE` times as long as on everything else.
 SLOW_CHECK_BURST_NS: Final = 5_000_000
 SLOW_CHECK_SHARE: Final = 4
 
@@ -58,9 +61,10 @@ class Appending:
         self.cpu_throttle = cpu_throttle
         self.refused_batches = RefusedBatches()
         self.unchecked_log = LimitLog(node.clock, STORED_UNCHECKED)
-        #: Held by the one batch at a time that may inflate to much memory.
+        #: Ensures that only one batch at a time is decompressed into a large amount of memory.
         self.large_batch = asyncio.Lock()
-        #: Plain kernels are too slow to read the records of a batch of any size on the loop.
+        #: Whether records are checked on the event loop. Uncompiled kernels are too slow for that,
+        #: so they check only the header here.
         self._reads_records: bool = node.ports.machine.compiled_kernels
         self._check: Callable[..., int] = (
             checking.check_batch if self._reads_records else checking.check_header
@@ -70,7 +74,7 @@ class Appending:
         self._front = BytesWriter()
 
     def begin_slow_check(self) -> bool:
-        """Whether the loop has time to inflate or walk a batch. If so, call `end_slow_check` after it."""
+        """Whether the event loop has time for a slow check. If so, call `end_slow_check` after it."""
         now_ns = self._now_ns()
         self._spent_ns = max(0, self._spent_ns - (now_ns - self._spent_at_ns) * SLOW_CHECK_SHARE)
         self._spent_at_ns = now_ns
@@ -91,10 +95,13 @@ class Appending:
         now_ms: int,
         sliced: bool,
     ) -> bool:
-        """Check and append a batch of a Produce of `version`, and set its offsets or its `refusal`.
+        """Check and append a batch, and set its offsets or its `refusal`.
 
-        False: its records have to be read first, which would block the loop (`check_off_loop`).
-        `sliced`: the caller works in time slices, and has found this node to be the leader.
+        Returns False, and does neither, if checking the records would block the event loop. The
+        caller then uses `check_off_loop`.
+
+        `version` is that of the Produce request. `sliced` means that the caller runs in time
+        slices, and has just checked that this node is the leader.
         """
         if self.refuses_for_replicas(hosted, batch, acks):
             return True
@@ -112,14 +119,14 @@ class Appending:
     def refuses_for_replicas(
         self, hosted: HostedPartition, batch: ProducedBatch, acks: int
     ) -> bool:
-        """Refuse a batch with acks=all while too few replicas are in sync."""
+        """Refuse a batch with acks=all if too few replicas are in sync. Returns True if it did."""
         if acks != ACKS_ALL or not hosted.replica.below_min_isr(hosted.min_insync_replicas):
             return False
         batch.refusal = Appended(ErrorCode.NOT_ENOUGH_REPLICAS)
         return True
 
     def append_checked(self, hosted: HostedPartition, batch: ProducedBatch, now_ms: int) -> None:
-        """Append a batch that `batch_checks.py` has judged, unless that has refused it."""
+        """Append a batch that `batch_checks.py` has checked, unless the check refused it."""
         if batch.refusal is None:
             batch.refusal = self._append(hosted, batch, _covered(batch), now_ms)
 
@@ -132,6 +139,7 @@ class Appending:
         now_ms: int,
         sliced: bool,
     ) -> bool:
+        """Whether the fast checks accept the batch unchanged. False leaves it to the full check."""
         data, start, size, rules = batch.data, batch.start, batch.size, hosted.rules
         code = self._check(data, start, size, covered, rules, now_ms, version)
         if code != _MUST_WALK:
@@ -151,7 +159,9 @@ class Appending:
     def _append(
         self, hosted: HostedPartition, batch: ProducedBatch, covered: Buffer, now_ms: int
     ) -> Appended | None:
-        """Append a valid batch whose CRC has `covered` these bytes. Returns the refusal, if any."""
+        """Append a valid batch, or return why it is refused. `covered` is the part that its CRC
+        covers.
+        """
         log, size = hosted.log, batch.size
         transactional, producer_id = batch.transactional, batch.producer_id
         if transactional and not batch.authorized:
@@ -194,14 +204,14 @@ class Appending:
 
 
 def _covered(batch: ProducedBatch) -> Buffer:
-    """The bytes that the CRC covers. A leader stores them as they are, and sets only those before."""
+    """The part of a batch that its CRC covers, which a leader stores unchanged."""
     if batch.apart is not None:
         return batch.apart[layout.ATTRIBUTES_OFFSET :]
     return part_of(batch.data, batch.start + layout.ATTRIBUTES_OFFSET, batch.start + batch.size)
 
 
 def _stamp(batch: ProducedBatch, now_ms: int) -> Buffer:
-    """Give a batch the time of its append (LogAppendTime). Returns what its new CRC covers."""
+    """Set a batch's timestamp to now (LogAppendTime). Returns the part that its new CRC covers."""
     stamped = bytearray(batch.view())
     set_append_time(stamped, 0, now_ms)
     batch.replace(stamped)

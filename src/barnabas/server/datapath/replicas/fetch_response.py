@@ -1,4 +1,7 @@
-"""Fetch responses as lists of buffers: large records are not copied into the message."""
+"""The results of a Fetch, and their encoding.
+
+A response is a list of buffers, so that large records need not be copied into it.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from barnabas.wire.errors import ErrorCode
 SESSIONS_FROM: Final = 7
 FLEXIBLE_FROM: Final = 12
 IDS_FROM: Final = 13
-#: Roughly, of a response without partitions, and of a partition without records.
+#: The approximate encoded sizes of a response without partitions, and of an empty partition.
 _HEAD_BYTES: Final = 15
 _PARTITION_BYTES: Final = 42
 _EPOCH_END: Final = Struct(">iqb")
@@ -27,7 +30,7 @@ NOT_READ: Final = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
 }
-"""Errors of a partition that are known before it is looked for in a log directory."""
+"""The errors that are found before a partition's log is looked up."""
 
 
 @final
@@ -71,13 +74,13 @@ class FetchResult:
         self.aborted = aborted
         #: (epoch, end offset) where the client's log diverges from ours (KIP-595).
         self.diverging = diverging
-        #: (leader id, leader epoch) for a client that holds an outdated one (KIP-951).
+        #: (leader id, leader epoch) for a client whose idea of the leader is out of date (KIP-951).
         self.leader = leader
         #: The follower that the consumer is sent to (KIP-392).
         self.preferred_replica = -1
-        #: The reader had not reached its end.
+        #: Whether the partition has records for this reader, even if none fitted into the response.
         self.unread = False
-        #: Its bytes in the last response, if it has no records: it may be sent again.
+        #: The cached encoding of a result without records, which later responses can reuse.
         self.encoded = b""
 
     def fill(self, found: ReadResult) -> None:
@@ -89,24 +92,28 @@ class FetchResult:
 
 @final
 class Look:
-    """What one pass over the partitions found; `cold` maps a place in `results` to its read."""
+    """What one pass over the partitions of a fetch has found.
+
+    `cold` has the reads that must wait for the disk, by their index in `results`. `enough` says
+    that the response can be sent without waiting for more records.
+    """
 
     __slots__ = ("closed", "cold", "enough", "remote", "results", "taken")
 
     def __init__(self) -> None:
-        #: Partitions that have to be opened first.
+        #: The partitions whose logs have to be opened first.
         self.closed: list[FetchPartition] = []
         self.results: list[FetchResult] = []
         self.cold: dict[int, ColdRead] = {}
         #: Response bytes used by records, including partial batches that are withheld.
         self.taken = 0
         self.enough = False
-        #: Records are on their way from the object store.
+        #: Whether records are being downloaded from the object store.
         self.remote = False
 
 
 class BrokerEndpoint(NamedTuple):
-    """Where a broker is reached, for `nodeEndpoints` (KIP-951)."""
+    """The address of a broker, for `nodeEndpoints` (KIP-951)."""
 
     id: int
     host: str
@@ -123,7 +130,7 @@ def encode(
     endpoints: Sequence[BrokerEndpoint] = (),
     throttle_ms: int = 0,
 ) -> list[Buffer | Span]:
-    """The response, header included, grouped by runs of the same topic."""
+    """Encode the response with its header. Consecutive results of one topic share a topic entry."""
     flexible = version >= FLEXIBLE_FROM
     out = BytesWriter()
     write_i32_be(out, correlation_id)
@@ -187,7 +194,7 @@ def _write_text(out: BytesWriter, text: str, flexible: bool) -> None:
 def _write_partition(
     out: BytesWriter, buffers: list[Buffer | Span], version: int, result: FetchResult
 ) -> None:
-    """Large records go to `buffers`, behind what `out` has so far."""
+    """Encode one partition. Large records are added to `buffers`, after what `out` has so far."""
     if result.encoded:
         out.write(result.encoded)
     elif result.partition.idle is result:
@@ -237,7 +244,7 @@ def _write_fields(
 
 
 def _write_endpoints(out: BytesWriter, endpoints: Sequence[BrokerEndpoint]) -> None:
-    """The tagged fields of the response."""
+    """Write the response's tagged fields, which hold the brokers' addresses if there are any."""
     if not endpoints:
         out.append(0)
         return

@@ -1,11 +1,11 @@
 """Incremental fetch sessions (KIP-227): what a client fetches, remembered between its requests.
 
 A session keeps its partitions in the order in which they are served, and the set of those that may
-have changed (`dirty`). Partitions tell the session when they change, so an empty poll costs the same
-whether the session holds one partition or a thousand.
+have changed (`dirty`). Partitions notify the session when they change. So an empty poll costs the
+same whether the session has one partition or a thousand.
 
 Some clients use no sessions, and list all their partitions in each request. The last such list of
-each connection is kept as a session without an id, so only what has changed is looked at again.
+each connection is kept as a session without an id, so that only changed partitions are read again.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.fetch_response import FetchResult
     from barnabas.server.datapath.replicas.partition import HostedPartition
 
-#: A session idle for this long may be evicted for any newcomer; one younger than this is safe from
-#: newcomers of its own kind (KIP-227, `FetchSession` of Kafka 4.3).
+#: A session that is idle for this long may be evicted for any new session. An active session that
+#: is younger than this is evicted only if it is a consumer's and the new one is a follower's
+#: (KIP-227, `FetchSession` of Kafka 4.3).
 MIN_EVICTION_MS: Final = 120_000
 
 NO_SESSION: Final = 0
@@ -32,10 +33,10 @@ DEBUG_CONSUMER: Final = -2
 REPLICA_STATE_FROM: Final = 15
 FINAL_EPOCH: Final = -1
 INITIAL_EPOCH: Final = 0
-#: The default of a Fetch's `high_watermark`: not reported.
+#: The default of a Fetch's `high_watermark` field, which means that none was reported.
 NOT_REPORTED: Final = 2**63 - 1
 MAX_EPOCH: Final = 2147483647
-#: Kafka's ids are below this, an eighth for each shard of its cache.
+#: Session ids are below this, as in Kafka, which gives each of 8 cache shards an equal range.
 SESSION_IDS: Final = MAX_EPOCH // 8 * 8
 
 PartitionKey = tuple[bytes | str, int]
@@ -82,20 +83,23 @@ class FetchPartition:
         self.leader_epoch = -1
         self.last_fetched_epoch = -1
         self.follower_log_start = -1
-        #: The high watermark of a follower that refuses to truncate below it.
+        #: The follower's high watermark. It is reported only if the follower refuses to truncate.
         self.follower_committed = NOT_REPORTED
         self.high_watermark = -1
         self.log_start_offset = -1
         self.hosted: HostedPartition | None = None
-        #: False once the session has forgotten it, which can happen while a disk read is under way.
+        #: False once the session has dropped this partition, which can happen during a disk read.
         self.listed = True
-        #: The session's `looks` when it last changed.
+        #: The value of the session's `looks` when this partition last changed.
         self.changed_in = -1
-        #: In a session without an id: its last answer, if that had no records.
+        #: In a session without an id: the partition's last result, if that had no records.
         self.idle: FetchResult | None = None
 
     def bind(self, hosted: HostedPartition | None) -> None:
-        """Point it at what now serves it (created, deleted or recreated)."""
+        """Subscribe to the changes of `hosted`, and unsubscribe from the previous replica.
+
+        The replica changes when the topic is created, deleted or created again.
+        """
         if self.hosted is not hosted:
             if self.hosted is not None:
                 self.hosted.remove_reader(self)
@@ -104,7 +108,7 @@ class FetchPartition:
                 hosted.add_reader(self, self.session.replica_id >= 0)
 
     def leave(self) -> None:
-        """Its session has dropped it."""
+        """Unsubscribe from the replica's changes, because the session has dropped this partition."""
         self.listed, self.idle = False, None
         if self.hosted is not None:
             self.hosted.remove_reader(self)
@@ -131,7 +135,7 @@ class FetchSession:
 
     def __init__(self, session_id: int, uses_ids: bool, now_ms: int, replica_id: int = -1) -> None:
         self.id = session_id
-        #: The follower that it belongs to; negative for a consumer's.
+        #: The id of the follower that owns the session. Negative for a consumer's session.
         self.replica_id = replica_id
         self.uses_ids = uses_ids
         self.created_ms = now_ms
@@ -139,9 +143,10 @@ class FetchSession:
         self.epoch = 1
         self.partitions: dict[PartitionKey, FetchPartition] = {}
         self.dirty: dict[FetchPartition, None] = {}
-        #: Without an id: the request's version and isolation level. Without them it is not kept.
+        #: For a session without an id: the Fetch version and isolation level, which the next
+        #: request must match to reuse the session. None if the session is not to be kept.
         self.terms: tuple[int, int] | None = None
-        #: The passes over `dirty` that have begun.
+        #: The number of passes over `dirty` that have begun.
         self.looks = 0
         #: Called when something changed while a fetch of this session is parked.
         self.waiter: Callable[[], None] | None = None
@@ -156,7 +161,7 @@ class FetchSession:
             self.waiter()
 
     def add(self, topic: str | bytes, index: int) -> FetchPartition:
-        """The session's partition of a topic, by name or id. It is added if it is new."""
+        """Return a partition of the session, and add it if it is new. `topic` is a name or an id."""
         partition = self.partitions.get((topic, index))
         if partition is None:
             partition = self.partitions[topic, index] = FetchPartition(self, topic, index)
@@ -170,9 +175,14 @@ class FetchSession:
             partition.leave()
 
     def served(self, partition: FetchPartition, *, has_data: bool, unread: bool) -> None:
-        """Reorder a partition after a pass. One that returned records or an error moves to the end
-        of `dirty`, one that did not fit keeps its place, and an idle one is removed. One that
-        changed during the pass, as it can during a disk read, stays."""
+        """Update a partition's position in `dirty` after a pass.
+
+        * If it returned records or an error, it moves to the end, so that the others are served
+          first.
+        * If it has records that did not fit, it keeps its position.
+        * If it changed during the pass, as it can during a disk read, it keeps its position too.
+        * Otherwise it is removed.
+        """
         if (unread and not has_data) or partition.changed_in == self.looks:
             return
         if partition in self.dirty:
@@ -181,7 +191,7 @@ class FetchSession:
             self.dirty[partition] = None
 
     def close(self) -> None:
-        """Leave all partitions."""
+        """Drop all partitions, and unsubscribe from their changes."""
         for partition in self.partitions.values():
             partition.leave()
         self.partitions.clear()
@@ -190,7 +200,11 @@ class FetchSession:
 
 
 Kept = Callable[[tuple[int, int] | None], FetchSession | None]
-"""Call it once. It returns the kept session if that has these `terms`, and else closes it."""
+"""Takes back the session that was kept for a connection. Call it only once.
+
+It returns the session if the argument equals the session's `terms`. Otherwise it closes the session
+and returns None.
+"""
 
 
 def _rank(session: FetchSession) -> tuple[bool, int, int]:
@@ -207,8 +221,8 @@ class FetchSessionCache:
         self._sessions: dict[int, FetchSession] = {}  # least recently used first
         self.kept: dict[FetchSession, None] = {}
         self._parked_partitions = self.kept_partitions = 0
-        #: The partition limit for all sessions together, and separately for parked sessionless
-        #: fetches. Those that are kept may have a quarter of it.
+        #: The most partitions in all sessions together. Parked fetches without a session have a
+        #: separate limit of the same size, and the sessions in `kept` have a quarter of it.
         self.partitions_max = SESSION_PARTITIONS
 
     def __len__(self) -> int:
@@ -234,9 +248,14 @@ class FetchSessionCache:
         self._parked_partitions -= len(session.partitions)
 
     def keep(self, session: FetchSession) -> Kept | None:
-        """Keep an answered sessionless fetch for its connection's next one, or else close it."""
+        """Keep the partitions of an answered fetch without a session, for the connection's next
+        Fetch.
+
+        Returns None, and closes the session, if it cannot be reused or too many partitions are
+        kept.
+        """
         for key in [each.key for each in session.dirty if each.hosted is None]:
-            session.forget(key)  # a made-up name may be of any length
+            session.forget(key)  # unknown topics can have names of any length
         size = len(session.partitions)
         if session.terms is None or 4 * (self.kept_partitions + size) > self.partitions_max:
             session.close()
@@ -257,10 +276,10 @@ class FetchSessionCache:
     def create(
         self, size: int, uses_ids: bool, now_ms: int, replica_id: int = -1
     ) -> FetchSession | None:
-        """A new session for `size` partitions, or `None` when the cache is full.
+        """Create a session for `size` partitions. Returns `None` if the cache is full.
 
-        A follower's session is privileged: it evicts those of consumers, and they never evict it
-        while it is in use.
+        A follower's session is privileged. It can evict consumers' sessions, and they never evict
+        it while it is in use.
         """
         if self._slots <= 0 or size > self.partitions_max:
             return None
@@ -280,7 +299,7 @@ class FetchSessionCache:
         return session
 
     def make_room(self, size: int, now_ms: int, *, follower: bool) -> bool:
-        """Evict sessions until `size` more partitions fit; false when they do not."""
+        """Evict sessions until `size` more partitions fit. Returns False if that is not possible."""
         over = self.partitions + size - self.partitions_max
         while over > 0:
             victim = self._idle(now_ms)
@@ -331,7 +350,7 @@ class FetchSessionCache:
     def use(
         self, session_id: int, epoch: int, uses_ids: bool, now_ms: int, replica_id: int = -1
     ) -> FetchSession | ErrorCode:
-        """The session of an incremental request, its epoch checked and advanced."""
+        """Find the session of an incremental request, and check and advance its epoch."""
         session = self._sessions.get(session_id)
         if session is None or session.replica_id != replica_id:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND

@@ -1,4 +1,8 @@
-"""The leader's side of a follower's Fetch: record its offsets, propose it for the ISR, throttle it."""
+"""The leader's side of a follower's Fetch: record its offsets, propose it for the ISR, throttle it.
+
+A follower fetches from the end of what it holds safely (`following.py`). So its fetch offset is
+also its acknowledgement, and can move the high watermark.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +17,14 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.replication import Replication
 
 
-#: Records are sent unverified. A follower that requests the same ones repeatedly has found them
-#: damaged.
+#: After this many repeated fetches of the same records, the leader checks them for damage. Records
+#: are sent unverified, and a follower that finds them damaged requests them again.
 SUSPICIOUS_REPEATS: Final = 3
 
 
 @final
 class FollowerFetch:
-    """The broker that sent one Fetch. `broker_epoch` is -1 before Fetch v15."""
+    """The follower that sent one Fetch. `broker_epoch` is -1 before Fetch v15."""
 
     __slots__ = ("_eligible", "_node", "_now_ms", "_replication", "broker_epoch", "id", "stale")
 
@@ -31,13 +35,18 @@ class FollowerFetch:
         self._replication = replication
         self.id = replica_id
         self.broker_epoch = broker_epoch
-        #: Sent by an earlier process of that broker, whose offsets say nothing about today's disk.
+        #: Whether an earlier process of that broker sent the Fetch. Its offsets then say nothing
+        #: about what the broker's disk holds now.
         self.stale = False
         self._eligible = False
         self._now_ms = 0
 
     def begin(self) -> None:
-        """Call before each pass over the partitions: a parked fetch outlives metadata changes."""
+        """Refresh the follower's status from the metadata. Call it before each pass over the
+        partitions.
+
+        The metadata can change while a fetch waits.
+        """
         node = self._node
         self._now_ms = node.clock.monotonic_ms()
         known = node.image.cluster.brokers.get(self.id)
@@ -46,7 +55,10 @@ class FollowerFetch:
         self._eligible = known is not None and known.active and epoch in (-1, known.epoch)
 
     def record(self, hosted: HostedPartition, wanted: FetchPartition) -> None:
-        """The follower holds everything below the offset that it asks for."""
+        """Record that the follower holds everything below its fetch offset.
+
+        This can move the high watermark, and can propose the follower for the ISR.
+        """
         replica = hosted.replica
         follower = replica.followers[self.id]
         moved = wanted.offset > follower.end_offset
@@ -66,8 +78,12 @@ class FollowerFetch:
             hosted.progress()
 
     def diverges(self, hosted: HostedPartition, wanted: FetchPartition, end: int) -> None:
-        """The follower's log differs from `end` on. If it refuses to truncate there, it has to lead,
-        unless this replica has records behind `end` that are or may be committed."""
+        """Handle a follower whose log differs from the leader's from the offset `end` on.
+
+        A follower refuses to truncate records that it knows to be committed. In that case it has to
+        become the leader, unless this leader also has records after `end` that are or may be
+        committed.
+        """
         replica, committed = hosted.replica, wanted.follower_committed
         at_stake = max(replica.high_watermark, replica.epoch_start_offset) > end
         if end < committed < NOT_REPORTED and self._eligible and not at_stake:
@@ -75,13 +91,15 @@ class FollowerFetch:
             self._replication.outdone(hosted, self.id, committed)
 
     def throttled(self, hosted: HostedPartition) -> bool:
-        """Whether to send no records of a throttled partition now. The ISR is never throttled."""
+        """Whether to withhold a throttled partition's records now. In-sync replicas always get
+        them.
+        """
         if self.id in hosted.replica.isr:
             return False
         return self._replication.leader_throttle.delay_ms(self._now_ms) > 0
 
     def sent(self, hosted: HostedPartition, offset: int, nbytes: int) -> None:
-        """Count the records of one partition in the response, which begin at `offset`."""
+        """Count the `nbytes` of records from `offset` on that the response has for one partition."""
         follower = hosted.replica.followers.get(self.id)
         if follower is not None:
             follower.repeats = follower.repeats + 1 if follower.sent_offset == offset else 0

@@ -1,7 +1,17 @@
-"""A follower's side of one fetch session: writes the next request, and appends what the response has.
+"""A follower's side of one fetch session: encodes the requests, and appends the fetched records.
 
-`replicas/fetcher.py` sends and receives, and deals with every partition that needs more than an
-append: errors, truncations and throttles.
+`server/replicas/fetcher.py` runs this cycle for each leader:
+
+1. `FollowerSession.request` encodes a Fetch with the partitions that have changed.
+2. `read_response` finds each partition's records in the response, without copying them.
+3. `FollowerSession.take` appends the records, and adopts the leader's high watermark.
+4. `Appends.safe` waits until the records are safe: synced, or in page-cache mode written.
+
+The last step matters because the leader takes the next fetch offset as an acknowledgement. A
+follower must therefore not fetch beyond records that it could still lose.
+
+The fetcher also handles every partition that needs more than an append: errors, truncations and
+throttling.
 """
 
 from __future__ import annotations
@@ -31,7 +41,7 @@ _DIVERGING_EPOCH_TAG: Final = 0
 
 @final
 class Followed:
-    """One partition, for as long as its leader epoch lasts."""
+    """A partition that this node follows. A new leader epoch gets a new object."""
 
     __slots__ = (
         "epoch",
@@ -49,21 +59,23 @@ class Followed:
         self.hosted = hosted
         self.key: TopicIdPartition = (hosted.topic_id, hosted.index)
         self.epoch = hosted.replica.leader_epoch
-        #: The log start to report: one that survives a crash.
+        #: The log start offset to report to the leader. It rises only once it is checkpointed.
         self.log_start = hosted.log.earliest_offset
         self.paused = False
-        #: The leader's session has this partition in this epoch, so its answers apply.
+        #: Whether the partition has been sent to the leader in this epoch. Until then, responses
+        #: for it are ignored.
         self.sent = False
         self.failures = 0
-        #: Why it makes no progress, if that needs an operator. Logged once.
+        #: Why the partition makes no progress, if an operator has to act. It is logged once.
         self.failure: str | None = None
-        #: Committed offsets that the leader lacks and this replica keeps.
+        #: The number of committed offsets that the leader lacks, and that this replica refuses to
+        #: truncate.
         self.refuses = 0
 
 
 @final
 class Fetched:
-    """What a response says of one partition. Its records lie in `body`, from `start` up to `stop`."""
+    """One partition of a Fetch response. Its records are `body[start:stop]`."""
 
     __slots__ = (
         "body",
@@ -83,16 +95,16 @@ class Fetched:
         self.index = reader.int32()
         self.error_code = reader.int16()
         self.high_watermark = reader.int64()
-        reader.pos += 8  # the last stable offset
+        reader.pos += 8  # skip the last stable offset
         self.log_start_offset = reader.int64()
-        for _ in range(reader.length()):  # aborted transactions, which are in the records too
+        for _ in range(reader.length()):  # skip the aborted transactions: the records have them too
             reader.pos += 16
             _skip_tags(reader)
-        reader.pos += 4  # the preferred replica
+        reader.pos += 4  # skip the preferred replica
         size = max(reader.length(), 0)
         self.body, self.start, self.stop = reader.data, reader.pos, reader.pos + size
         reader.pos += size
-        #: Where the leader's log has another epoch than this one (KIP-595), or -1.
+        #: The epoch and end offset at which this log diverges from the leader's (KIP-595), or -1.
         self.diverging_epoch = self.diverging_end = -1
         for _ in range(reader.uvarint()):
             tag, size = reader.uvarint(), reader.uvarint()
@@ -103,13 +115,16 @@ class Fetched:
 
     @property
     def diverges(self) -> bool:
-        """Whether the leader says that this log differs from its own."""
+        """Whether the leader reports that this log has diverged from its own."""
         return self.diverging_end >= 0 or self.diverging_epoch >= 0
 
 
 def read_response(body: bytes) -> tuple[int, int, list[Fetched]]:
-    """Error code, session id and partitions of a Fetch response from v13 on. Raises `ProtocolError`."""
-    reader = Reader(body, 4, True)  # behind the throttle time, which followers never get
+    """Parse a Fetch response of v13 or later. Returns its error code, session id and partitions.
+
+    Raises `ProtocolError`.
+    """
+    reader = Reader(body, 4, True)  # skip the throttle time, which followers never get
     partitions: list[Fetched] = []
     try:
         error_code, session_id = reader.int16(), reader.int32()
@@ -132,7 +147,7 @@ def _skip_tags(reader: Reader) -> None:
 
 @final
 class Appends:
-    """Waits until the appends of one response are safe. It is their `Waiter`."""
+    """Waits until the appends of one response are safe. It is the `Waiter` at their partitions."""
 
     __slots__ = ("deadline_ms", "done", "left")
 
@@ -142,20 +157,20 @@ class Appends:
         self.done: asyncio.Future[None] | None = None
 
     def add(self, hosted: HostedPartition) -> None:
-        """Wait for all that a partition has appended."""
+        """Include everything that a partition has appended so far in the wait."""
         if hosted.safe_offset < hosted.log.end_offset:
             self.left += 1
             hosted.wait_local(hosted.log.end_offset, self)
 
     def safe(self) -> asyncio.Future[None]:
-        """Done when all added partitions are safe."""
+        """A future that completes when all added partitions are safe."""
         self.done = done = asyncio.get_running_loop().create_future()
         if not self.left:
             done.set_result(None)
         return done
 
     def reached(self, _hosted: HostedPartition, _error: ErrorCode) -> None:
-        """One partition is safe, or is not followed any more."""
+        """End the wait at one partition, which is safe or is not followed any more."""
         self.left -= 1
         if not self.left and self.done is not None and not self.done.done():
             self.done.set_result(None)
@@ -165,26 +180,29 @@ class Fetcher(Protocol):
     """Deals with the partitions for which an append is not enough."""
 
     def holds_back(self, followed: Followed) -> bool:
-        """Whether a throttled partition has been paused, and is left out of the request."""
+        """Whether to leave a throttled partition out of the request. If so, it has been paused."""
 
     def goes_on(self, followed: Followed, fetched: Fetched, /) -> bool:
-        """Act on an error or a divergence, or confirm an old log. False if the partition is paused."""
+        """Handle an error or a divergence, or check a log that may be stale (`Log.unconfirmed`).
+
+        Returns False if the partition was paused, so that its records must not be appended.
+        """
 
     def not_appended(
         self, followed: Followed, fetched: Fetched, error: Exception | None, /
     ) -> None:
-        """Pause a partition whose records had `error`, or had no batch that it could take."""
+        """Pause a partition whose append raised `error`, or that got no batch it could append."""
 
     def lacks_space(self, followed: Followed) -> None:
         """Pause a partition whose disk is too full."""
 
     def count_throttled(self, nbytes: int) -> None:
-        """A throttled partition has appended these bytes."""
+        """Charge the bytes that a throttled partition has appended to the replication quota."""
 
 
 @final
 class FollowerSession:
-    """The partitions that are fetched from one leader, and what its fetch session knows of them."""
+    """The partitions that are fetched from one leader, and the state of that fetch session."""
 
     def __init__(
         self,
@@ -202,14 +220,14 @@ class FollowerSession:
         self.id = NO_SESSION
         self.epoch = INITIAL_EPOCH
         self.partitions: dict[TopicIdPartition, Followed] = {}
-        #: What the next request has to add or update, and to remove.
+        #: The partitions that the next request adds or updates. It removes those in `forgotten`.
         self.changed: dict[Followed, None] = {}
         self.forgotten: dict[TopicIdPartition, None] = {}
-        #: What the leader's session has.
+        #: The partitions that are in the session on the leader.
         self.listed: set[TopicIdPartition] = set()
 
     def request(self, version: int, node_id: int, broker_epoch: int) -> bytes:
-        """The body of the next Fetch, of a version from 13 on. It names only what has changed."""
+        """Encode the body of the next Fetch (v13 or later), with only the partitions that changed."""
         out = BytesWriter()
         if version < REPLICA_STATE_FROM:
             write_i32_be(out, node_id)
@@ -239,7 +257,7 @@ class FollowerSession:
         return out.getvalue()
 
     def _take_changed(self) -> list[list[Followed]]:
-        """The partitions for the next request, in runs of the same topic."""
+        """Take the partitions for the next request, grouped into runs of the same topic."""
         topics: list[list[Followed]] = []
         for followed in list(self.changed):
             hosted = followed.hosted
@@ -283,7 +301,10 @@ class FollowerSession:
             out.append(0)
 
     def take(self, partitions: list[Fetched], appends: Appends) -> list[tuple[Followed, int]]:
-        """Append the records of a response. Returns the partitions whose leader has a later log start."""
+        """Append the records of a response, and add the partitions to `appends`.
+
+        Returns the partitions whose leader has a higher log start offset, each with that offset.
+        """
         starts: list[tuple[Followed, int]] = []
         for fetched in partitions:
             followed = self.partitions.get((fetched.topic_id, fetched.index))
@@ -305,7 +326,7 @@ class FollowerSession:
         return starts
 
     def _append(self, followed: Followed, fetched: Fetched) -> bool:
-        """False when the partition was paused."""
+        """Append one partition's records. Returns False if the partition was paused instead."""
         hosted = followed.hosted
         own = hosted.log
         if not own.volume.can_replicate(hosted.topic, fetched.stop - fetched.start):

@@ -1,4 +1,30 @@
-"""`HostedPartition`: one replica on this node, with its log, its readers and its waiting writers."""
+"""`HostedPartition`: one replica on this node, with its log, its readers and its waiting writers.
+
+It connects the `Log` with the pure `Replica` (`datapath/state/replica.py`), which decides the high
+watermark. The partition is a leader or a follower, as the metadata says (`lead`). After `stop` it
+is neither, and `gone` has the error for anyone who still uses it.
+
+`progress` is called whenever the log is written or synced, a follower's fetch offset rises, or the
+leader reports its high watermark. It releases whatever was waiting:
+
+| waiting                          | field                    | released by        |
+|----------------------------------|--------------------------|--------------------|
+| followers' fetches               | `_followers`             | the written offset |
+| acks=1, and a follower's appends | `_local_acks`            | `local_offset`     |
+| acks=all                         | `_acks`                  | the high watermark |
+| consumers, readers in the node   | `_readers`, `_watchers`  | the high watermark |
+
+The high watermark never passes this replica's `safe_offset`. In synced mode that is what the
+replica has synced, so acks=all survives a power cut of all nodes. In page-cache mode it is what the
+replica has written, as in Kafka. Followers get records as soon as they are written, so their syncs
+overlap the leader's.
+
+A leader that may have been replaced (`datapath/state/lease.py`) acknowledges even acks=1 only up to
+the high watermark. A successor has those records, and would truncate the rest.
+
+Invariant: every waiter is called exactly once. It gets no error when its offset is reached. It gets
+an error when its deadline passes (`expire`), when this node stops leading, or on `stop`.
+"""
 
 from __future__ import annotations
 
@@ -28,16 +54,19 @@ _CODECS: Final[dict[str, tuple[int, str | None]]] = {
     "lz4": (Codec.LZ4, "compression_lz4_level"),
     "zstd": (Codec.ZSTD, "compression_zstd_level"),
 }
-#: Up to this many readers are woken before the producer is answered. More would delay it too long.
+#: With up to this many readers, they are woken before the producer is answered. With more, the
+#: producer goes first, because it would be delayed too long.
 FEW_READERS: Final = 2
-_NONE: Final = ErrorCode.NONE  # looking a member up costs as much as three calls
+_NONE: Final = ErrorCode.NONE  # looking up an enum member costs as much as three calls
 
 
 class Watcher(Protocol):
     """A reader that is notified of a partition's changes."""
 
     def notify(self, key: PartitionKey) -> None:
-        """Readable end, log start or leadership changed, or the partition is gone."""
+        """Called when the readable end, the log start or the leader changes, or the partition
+        stops.
+        """
 
 
 @final
@@ -84,9 +113,9 @@ class HostedPartition:
         has_lease: Callable[[], bool] = lambda: True,
         keeps_lead: Callable[[], bool] = lambda: True,
     ) -> None:
-        #: Whether the broker is sure that it has not been fenced.
+        #: Returns whether the broker is sure that it has not been fenced (`Lease.held`).
         self.has_lease = has_lease
-        #: Whether it is also sure that no election has replaced it as the leader.
+        #: Returns whether the broker is also sure that it has not been replaced as a leader.
         self.keeps_lead = keeps_lead
         self.replica = replica
         self.counters = counters
@@ -94,28 +123,31 @@ class HostedPartition:
         self.topic_id = replica.topic_id
         self.index = replica.partition
         self.log = log
-        #: NONE while served; after deletion or a directory failure, the error for remaining users.
+        #: NONE while the partition is served. After a deletion or a directory failure, it is the
+        #: error for requests that still refer to this object.
         self.gone = ErrorCode.NONE
         self._acks = WaitingLine()
         self._local_acks = WaitingLine()
-        #: The partitions with waiting acknowledgements, shared by all partitions of the node.
+        #: The node's partitions that have waiting acknowledgements. All partitions share this dict.
         self.awaited: dict[HostedPartition, None] = {}
         #: Readers within the node, such as coordinators.
         self._watchers: dict[tuple[Watcher, PartitionKey], None] = {}
-        #: This partition in the fetch sessions of consumers, and in those of followers, which read up to
-        #: the written end.
+        #: This partition's entries in consumers' fetch sessions. `_followers` has those in
+        #: followers' sessions, which also read uncommitted records.
         self._readers: dict[FetchPartition, None] = {}
         self._followers: dict[FetchPartition, None] = {}
         #: The written offset at which followers were last woken.
         self._offered = log.written_offset
-        #: Consumers read from followers, so these must learn of a new high watermark at once.
+        #: Whether consumers may read from followers. Followers then need each new high watermark
+        #: immediately.
         self.followers_serve = False
         self._validate_all = validate_all
         self.rules = produce_rules(log.config, validate_all=validate_all)
-        #: The configs that each batch needs. `LogConfig` is plain Python, and slower to read.
+        #: Copies of the configs that each batch needs, since `LogConfig` is uncompiled and slower
+        #: to read.
         self.min_insync_replicas = 1
         self.synced = self.stamps = self.unclean_elections = self.checks_schemas = False
-        #: flush.messages=1: Kafka syncs before it answers, acks=1 too.
+        #: Set by flush.messages=1. As in Kafka, even acks=1 then waits for a sync.
         self.syncs_each = False
         self.leader_throttled = False
         self.follower_throttled = False
@@ -129,12 +161,16 @@ class HostedPartition:
 
     @property
     def safe_offset(self) -> int:
-        """End of what this replica counts as stored: synced, or in page-cache mode written."""
+        """The end of what this replica holds safely: synced, or in page-cache mode written."""
         return self.log.durable_offset if self.synced else self.log.written_offset
 
     @property
     def local_offset(self) -> int:
-        """End of what `wait_local` no longer waits for. Without a lease it must be committed."""
+        """The offset up to which `wait_local` is satisfied.
+
+        This is the written offset, or the durable offset with flush.messages=1 and on a follower in
+        synced mode. On a leader that may have been replaced, it is capped at the high watermark.
+        """
         log = self.log
         durable = self.syncs_each or (self.synced and log.follower)
         held = log.durable_offset if durable else log.written_offset
@@ -144,13 +180,19 @@ class HostedPartition:
 
     @property
     def may_lose_commits(self) -> bool:
-        """With unclean elections: whether a replica outside the ISR may have been elected."""
+        """Whether an unclean election may have replaced this leader with a replica outside the ISR.
+
+        This matters only for topics that allow unclean elections.
+        """
         return len(self.replica.isr) < len(self.replica.replicas) and not self.has_lease()
 
     @property
     def last_stable_offset(self) -> int:
-        """End of what read_committed consumers may see. Not below the log start: the records of an
-        open transaction may have been deleted."""
+        """The end of what read_committed consumers may see.
+
+        It is kept at or above the log start, because the first records of an open transaction may
+        have been deleted.
+        """
         high_watermark = self.replica.high_watermark
         unstable = self.log.producers.first_unstable_offset(high_watermark)
         if unstable is None:
@@ -159,7 +201,9 @@ class HostedPartition:
         return max(stable, min(self.log.log_start_offset, high_watermark))
 
     def error(self, *, leader: bool = True) -> ErrorCode:
-        """Why a request cannot be served here now; NONE when it can."""
+        """The error for a request to this partition, or NONE. With `leader`, a follower is an
+        error.
+        """
         if self.gone is not _NONE:
             return self.gone
         if leader and self.replica.leader_id != self.replica.node_id:
@@ -192,7 +236,10 @@ class HostedPartition:
         isr: tuple[int, ...],
         now_ms: int = 0,
     ) -> None:
-        """Adopt what the metadata log says about the partition."""
+        """Adopt the partition's leader, epochs, replicas and ISR from the metadata log.
+
+        If this node stops leading, its waiting acknowledgements fail.
+        """
         log, replica = self.log, self.replica
         was_leader = replica.is_leader
         end = log.end_offset
@@ -209,26 +256,28 @@ class HostedPartition:
     # -- waiting ---------------------------------------------------------------------------------
 
     def wait_committed(self, offset: int, waiter: Waiter) -> None:
-        """Tell `waiter` when the high watermark has reached `offset` (acks=all)."""
+        """Call `waiter` when the high watermark has reached `offset` (acks=all)."""
         self._acks.add(offset, waiter)
         self.awaited[self] = None
 
     def wait_local(self, offset: int, waiter: Waiter) -> None:
-        """Tell `waiter` when this replica holds everything below `offset`: as acks=1 promises on the
-        leader, as `safe_offset` on a follower."""
+        """Call `waiter` when `local_offset` has reached `offset`.
+
+        A leader uses this for acks=1, and a follower uses it before it sends its next Fetch.
+        """
         self._local_acks.add(offset, waiter)
         self.awaited[self] = None
 
     def watch(self, watcher: Watcher, key: PartitionKey) -> None:
-        """Tell `watcher` of every change until `unwatch`."""
+        """Notify `watcher` of every change until `unwatch`."""
         self._watchers[watcher, key] = None
 
     def unwatch(self, watcher: Watcher, key: PartitionKey) -> None:
-        """Stop telling `watcher`."""
+        """Stop notifying `watcher`."""
         self._watchers.pop((watcher, key), None)
 
     def add_reader(self, reader: FetchPartition, follower: bool) -> None:
-        """Tell a fetch session of every change. A follower's also hears of uncommitted records."""
+        """Notify a fetch session of every change. For a follower that includes uncommitted records."""
         (self._followers if follower else self._readers)[reader] = None
 
     def remove_reader(self, reader: FetchPartition) -> None:
@@ -237,7 +286,10 @@ class HostedPartition:
         self._followers.pop(reader, None)
 
     def progress(self) -> None:
-        """This log or a follower advanced: complete acknowledgements and wake readers."""
+        """Move the high watermark, complete acknowledgements and wake readers, as far as possible.
+
+        Call it when this log or a follower has advanced.
+        """
         log = self.log
         if self._followers and log.written_offset != self._offered:
             self._offered = log.written_offset
@@ -263,7 +315,7 @@ class HostedPartition:
             self.wake_followers()
         elif self._followers:
             for follower in self._followers:
-                follower.session.dirty[follower] = None  # it goes with their next response
+                follower.session.dirty[follower] = None  # the next response carries the watermark
 
     def changed(self) -> None:
         """Wake all followers and readers."""
@@ -271,7 +323,7 @@ class HostedPartition:
         self._wake_readers()
 
     def wake_followers(self) -> None:
-        """Have the followers' fetches look at this partition again."""
+        """Make the followers' fetches read this partition again."""
         for follower in self._followers:
             follower.session.notify(follower)
 
@@ -283,7 +335,7 @@ class HostedPartition:
                 watcher.notify(key)
 
     def expire(self, now_ms: int) -> None:
-        """Answer acknowledgements whose time is over; their data stays in the log."""
+        """Fail the acknowledgements whose deadline has passed. Their records stay in the log."""
         for waiting in (self._acks, self._local_acks):
             for waiter in waiting.take_due(now_ms):
                 waiter.reached(self, ErrorCode.REQUEST_TIMED_OUT)
@@ -305,12 +357,12 @@ class HostedPartition:
 
     @property
     def waiting(self) -> bool:
-        """Whether acknowledgements wait here."""
+        """Whether any acknowledgement is waiting at this partition."""
         return not (self._acks.empty and self._local_acks.empty)
 
 
 def produce_rules(config: LogConfig, *, validate_all: bool) -> ProduceRules:
-    """What a topic's configs mean for a produced batch."""
+    """Derive the rules for checking produced batches from a topic's configs."""
     codec, level = _CODECS[config.compression_type]
     return ProduceRules(
         max_bytes=min(config.max_message_bytes, MAX_BATCH),

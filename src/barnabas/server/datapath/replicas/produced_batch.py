@@ -1,4 +1,6 @@
-"""`ProducedBatch`: what a Produce has for one partition, and what becomes of it."""
+"""`ProducedBatch`: the records that a Produce has for one partition, and the result of their
+append.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +19,11 @@ if TYPE_CHECKING:
 
 @final
 class ProducedBatch:
-    """The bytes that a request has for one partition. They need not be a batch until they are checked.
+    """The bytes that a request has for one partition. Until checked, they may not be a valid batch.
 
-    They lie in `data` from `start` on, which is usually the whole request. If they are `apart`, `data`
-    has only a copy of their header, because compiled code reads nothing but `bytes`.
+    Usually `data` is the whole request, and the batch is the `size` bytes from `start` on. If the
+    batch is in another buffer, `apart` is a view of it, and `data` is only a copy of its header.
+    The copy is needed because compiled code reads only `bytes`.
     """
 
     __slots__ = (
@@ -46,40 +49,41 @@ class ProducedBatch:
         self.start = start
         self.size = size
         self.apart: memoryview | None = None
-        #: None until the partition is found, and once the batch is refused.
+        #: The partition to append to. None until it is found, and again once the batch is refused.
         self.hosted: HostedPartition | None = None
         self.refusal: Appended | None = None
-        #: Of a transactional batch: the request may use its transactional id; a guard is needed
-        #: (transaction.partition.verification.enable); and what the verification began with, which is
-        #: None when the transaction is open at the partition already.
+        #: For a transactional batch. `authorized`: the client may use the request's transactional
+        #: id. `verified`: the append requires a guard (transaction.partition.verification.enable).
+        #: `guard`: the verification that was started, or None if the transaction is already open at
+        #: the partition.
         self.authorized = False
         self.verified = True
         self.guard: Verification | None = None
         #: Set by the append. The acknowledgement waits until everything below `end_offset` is safe.
         self.base_offset = self.end_offset = self.log_start = -1
-        #: Milliseconds, or -1 on topics with CreateTime.
+        #: The LogAppendTime in milliseconds, or -1 on topics with CreateTime.
         self.append_time = -1
 
     def view(self) -> memoryview:
-        """The bytes."""
+        """A view of the batch's bytes, wherever they are."""
         apart = self.apart
         return (
             memoryview(self.data)[self.start : self.start + self.size] if apart is None else apart
         )
 
     def replace(self, batch: Buffer) -> None:
-        """Go on with other bytes, which are not copied."""
+        """Replace the batch with other bytes. Only their header is copied."""
         self.apart = memoryview(batch)
         self.data, self.start, self.size = bytes(batch[: layout.HEADER_SIZE]), 0, len(batch)
 
     def bring_together(self) -> None:
-        """Copy bytes that are apart into `data`."""
+        """If the batch is in a separate buffer (`apart`), copy all of it into `data`."""
         if self.apart is not None:
             self.data, self.start, self.apart = self.apart.tobytes(), 0, None
 
     @property
     def transactional(self) -> bool:
-        """Whether the bytes begin with a header, and that says so."""
+        """Whether the bytes begin with a batch header that has the transactional flag."""
         return (
             self.size >= layout.HEADER_SIZE
             and self.data[self.start + layout.ATTRIBUTES_OFFSET + 1] & layout.TRANSACTIONAL_BIT != 0
@@ -88,7 +92,7 @@ class ProducedBatch:
 
     @property
     def producer_id(self) -> int:
-        """From the header, like the two properties below. The caller knows that there is one."""
+        """The producer id. As for the next two properties, the bytes must have a complete header."""
         return int(read_i64_be(self.data, self.start + layout.PRODUCER_ID_OFFSET))
 
     @property

@@ -1,4 +1,4 @@
-"""Counters of events, bytes and requests for each topic, since the start."""
+"""Counters of records, bytes and requests for each topic, since the node started."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FIELDS: Final = (
 
 @final
 class TopicCounters:
-    """Counts of one topic. The data path adds to the fields itself."""
+    """The counters of one topic. The data path increments the fields directly."""
 
     __slots__ = FIELDS
 
@@ -28,19 +28,21 @@ class TopicCounters:
         self.events_in = 0
         self.bytes_in = 0
         self.bytes_out = 0
-        #: Of batches that were larger than the topic takes.
+        #: Bytes of batches that were refused as too large for the topic.
         self.bytes_rejected = 0
-        #: Partitions asked for by Produce and answered by Fetch, and how many of them got an error.
+        #: The number of partitions in Produce requests and Fetch responses, and how many of them
+        #: failed.
         self.produces = 0
         self.failed_produces = 0
         self.fetches = 0
         self.failed_fetches = 0
-        #: Received from leaders and sent to followers; not part of `bytes_in` and `bytes_out`.
+        #: Bytes received from leaders and sent to followers. `bytes_in` and `bytes_out` exclude
+        #: them.
         self.replication_bytes_in = 0
         self.replication_bytes_out = 0
 
     def add(self, other: TopicCounters) -> None:
-        """Take over the counts of another."""
+        """Add the counts of `other` to these."""
         for name in FIELDS:
             setattr(self, name, getattr(self, name) + getattr(other, name))
 

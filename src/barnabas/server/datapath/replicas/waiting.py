@@ -1,4 +1,4 @@
-"""The acknowledgements that wait at one partition until their offsets are safe."""
+"""The queue of acknowledgements that wait at one partition until it reaches their offsets."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _NONE: Final = ErrorCode.NONE
 class Waiter(Protocol):
     """An acknowledgement that waits for an offset."""
 
-    #: Monotonic time after which it is answered REQUEST_TIMED_OUT.
+    #: The monotonic time after which the wait fails with REQUEST_TIMED_OUT.
     deadline_ms: int
 
     def reached(self, hosted: HostedPartition, error: ErrorCode, /) -> None:
-        """The offset is safe (NONE), or will not be (an error)."""
+        """Called once, with NONE if the offset was reached, or with the error that ended the wait."""
 
 
 @final
@@ -34,9 +34,10 @@ class _Place:
 
 @final
 class WaitingLine:
-    """Waiters in the order of their arrival.
+    """A queue of waiters in the order of their arrival.
 
-    It is a linked list, because compiled code has no fast `deque`, and an empty one takes 600 bytes.
+    It is a linked list, because compiled code has no fast `deque`, and an empty `deque` takes 600
+    bytes.
     """
 
     __slots__ = ("_first", "_last")
@@ -47,7 +48,7 @@ class WaitingLine:
 
     @property
     def empty(self) -> bool:
-        """Whether nobody waits."""
+        """Whether there are no waiters."""
         return self._first is None
 
     def add(self, offset: int, waiter: Waiter) -> None:
@@ -60,7 +61,9 @@ class WaitingLine:
         self._last = place
 
     def release(self, hosted: HostedPartition, safe_offset: int) -> None:
-        """Tell the waiters at the front whose offsets are safe. They may add others meanwhile."""
+        """Remove and call the waiters at the front whose offsets are safe. They may add new
+        waiters.
+        """
         place = self._first
         while place is not None and place.offset <= safe_offset:
             self._first = place.behind
@@ -70,7 +73,7 @@ class WaitingLine:
             place = self._first
 
     def take_due(self, now_ms: int | None) -> list[Waiter]:
-        """Remove and return the waiters whose deadline has come, or with None all."""
+        """Remove and return the waiters whose deadline has passed, or all if `now_ms` is None."""
         due: list[Waiter] = []
         place, self._first, self._last = self._first, None, None
         while place is not None:

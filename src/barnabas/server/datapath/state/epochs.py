@@ -46,10 +46,11 @@ class LeaderEpochs:
         return self._epochs[at - 1] if at else NO_EPOCH
 
     def assign(self, epoch: int, start_offset: int) -> bool:
-        """Note that `epoch` has data from `start_offset` on; True when that changed anything.
+        """Record that `epoch` has data from `start_offset` on. Returns True if that changed
+        anything.
 
-        Later entries, by epoch or by offset, are dropped first: data behind them was replaced.
-        Raises `ValueError` below 0.
+        Entries with a later epoch or offset are dropped first, because their data has been
+        replaced. Raises `ValueError` if either argument is negative.
         """
         epochs = self._epochs
         starts = self._starts
@@ -65,9 +66,10 @@ class LeaderEpochs:
         return True
 
     def backdate(self, epoch: int, offset: int) -> bool:
-        """Note that `epoch` has data at `offset`, in the middle of the log; True if changed.
+        """Record that `epoch` has data at `offset`, in the middle of the log. Returns True if
+        changed.
 
-        Later epochs are kept, and an epoch that would not fit between its neighbors is ignored.
+        Later epochs are kept, and an epoch that would not fit between its neighbours is ignored.
         """
         epochs, starts = self._epochs, self._starts
         at = bisect_right(starts, offset)
@@ -79,10 +81,11 @@ class LeaderEpochs:
         return True
 
     def end_offset_for(self, epoch: int, log_end: int) -> tuple[int, int]:
-        """(largest known epoch up to `epoch`, the offset where it ends), for OffsetForLeaderEpoch.
+        """Return the largest known epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
 
-        The latest epoch ends at `log_end`. An epoch below all known ones is answered with itself
-        and the first known start; one above all, and -1, with (-1, -1).
+        The latest epoch ends at `log_end`. For an epoch below all known ones, the result is that
+        epoch and the first known start offset. For an epoch above all known ones, or for -1, it is
+        (-1, -1).
         """
         epochs = self._epochs
         if not epochs or epoch == NO_EPOCH or epoch > epochs[-1]:
@@ -93,12 +96,17 @@ class LeaderEpochs:
         return epochs[higher - 1] if higher else epoch, self._starts[higher]
 
     def epoch_for_offset(self, offset: int) -> int:
-        """The epoch that the record at `offset` was written in, or -1 below all known starts."""
+        """The epoch in which the record at `offset` was written, or -1 if it precedes all known
+        epochs.
+        """
         at = bisect_right(self._starts, offset)
         return self._epochs[at - 1] if at else NO_EPOCH
 
     def truncate_from_start(self, offset: int) -> bool:
-        """The log now starts at `offset`: the epoch in force there starts there; True if changed."""
+        """Drop the epochs that end before the new log start, `offset`. Returns True if changed.
+
+        The epoch that contains `offset` is moved to start there.
+        """
         at = bisect_right(self._starts, offset)
         if at == 0 or (at == 1 and self._starts[0] == offset):
             return False
@@ -108,7 +116,9 @@ class LeaderEpochs:
         return True
 
     def truncate_from_end(self, offset: int) -> bool:
-        """The log now ends at `offset`: drop epochs that start there or later; True if changed."""
+        """Drop the epochs that start at or after the new log end, `offset`. Returns True if
+        changed.
+        """
         keep = bisect_right(self._starts, offset - 1)
         if offset < 0 or keep == len(self._starts):
             return False
@@ -131,7 +141,9 @@ class LeaderEpochs:
 
     @classmethod
     def decode(cls, text: str) -> LeaderEpochs:
-        """Read a checkpoint. Raises `ValueError` for another version, a broken line or count."""
+        """Parse a checkpoint. Raises `ValueError` for an unknown version, a bad line or a wrong
+        count.
+        """
         version, count, *lines = text.splitlines()
         if int(version) != CHECKPOINT_VERSION:
             raise ValueError(f"leader epoch checkpoint of version {version}")

@@ -1,8 +1,32 @@
-"""A broker's lease: the time for which no controller will fence it for silence.
+"""A broker's lease: the time during which no controller will fence it for missed heartbeats.
 
-Without a lease a leader may have been replaced, and its successor would cut off what only it holds. It
-then acknowledges only committed records, which every possible successor has. A lease that ends early
-costs some latency and no availability, so every doubt ends it. Failover never waits for a lease.
+Without a lease, a leader may have been replaced without knowing it, and its successor would
+truncate the records that only the old leader has. Such a leader therefore acknowledges only
+committed records, even with acks=1, because every possible successor has those.
+
+Each heartbeat response grants a term, which is a duration. The lease is in one of these states:
+
+| state        | fields                              | `held` | `keeps_lead` |
+|--------------|-------------------------------------|--------|--------------|
+| lapsed       | either clock has passed `_end`      | no     | no           |
+| on probation | `_trusted` is false                 | no     | no           |
+| held         | `_trusted`, and before `_end`       | yes    | yes          |
+| handing over | held, and `_handing_over` is set    | yes    | no           |
+
+* `offer` receives a grant. It takes effect in `applied`, once the broker has applied the metadata
+  up to the grant's offset, because that metadata may name other leaders.
+* The caller requests probation if it has doubts about the grant. After a lapse, the lease then
+  counts only when grants have followed each other without a gap for `probation_ms`.
+* A lease rules out only fencing. Before the controller moves a leader by choice, it sends a warning
+  with the grant (`server/controller/handover.py`). The warning applies immediately, and lasts until
+  a grant without it has been applied.
+* `end` gives the lease up.
+
+Invariant: a term is counted from when the heartbeat was sent, never from when its response arrived.
+So the lease ends before the controller's session for this broker does.
+
+A lease that ends too early costs some latency but no availability, so any doubt ends it. Failover
+never waits for a lease.
 """
 
 from __future__ import annotations
@@ -10,12 +34,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple, final
 
-#: The share of a term that is used. The rest allows for clocks that run at different rates.
+#: The fraction of a term that is used. The rest allows for clocks that run at different rates.
 USED_SHARE: Final = 0.9
 
 
 class Instant(NamedTuple):
-    """A time by both clocks. Only the wall clock runs while a machine is suspended."""
+    """A time on both clocks. Both are needed, since only the wall clock runs during a suspend."""
 
     monotonic_ms: int
     wall_ms: int
@@ -30,9 +54,9 @@ class _Offer(NamedTuple):
 
 @final
 class Lease:
-    """Invariant: a term is counted from when its heartbeat was sent, never from the response.
+    """The lease of this broker. The module's docstring describes its states.
 
-    `on_renewed` is called when the lease is held again after a lapse.
+    `on_renewed` is called when `keeps_lead` becomes true again.
     """
 
     def __init__(
@@ -48,12 +72,13 @@ class Lease:
         self._end = Instant(0, 0)
         self._trusted_from_ms = 0
         self._trusted = False
-        #: Whether the last grant came with the warning of `handover.py`.
+        #: Whether the last grant warned that the controller is about to move leaders off this
+        #: broker.
         self.warned = False
         self._handing_over = False
 
     def now(self) -> Instant:
-        """Read this before a heartbeat is sent."""
+        """The current time. Read it before a heartbeat is sent, and pass it to `offer` as `sent`."""
         return Instant(self._monotonic_ns() // 1_000_000, self._wall_ns() // 1_000_000)
 
     def held(self) -> bool:
@@ -72,14 +97,17 @@ class Lease:
     def offer(
         self, grant: tuple[int, int], sent: Instant, probation_ms: int, *, warned: bool
     ) -> None:
-        """A heartbeat was answered with a `Grant`. After a lapse, terms must overlap for
-        `probation_ms` first."""
+        """Receive the `Grant` (term in ms, metadata offset) from a heartbeat response.
+
+        The grant takes effect in `applied`. After a lapse, consecutive terms must first overlap for
+        `probation_ms`.
+        """
         self._offer = _Offer(grant[0], grant[1], sent, probation_ms)
         self.warned = warned
         self._handing_over |= warned
 
     def applied(self, offset: int) -> None:
-        """The replicas have their roles as of this offset of the metadata."""
+        """Activate the offered grant, if the replicas have applied the metadata up to its offset."""
         if self._offer is None or offset < self._offer.offset:
             return
         term_ms, _, sent, probation_ms = self._offer
@@ -94,5 +122,5 @@ class Lease:
             self._on_renewed()
 
     def end(self) -> None:
-        """The broker is fenced, hands over its partitions, or cannot rely on the last grant."""
+        """Give up the lease, because the broker is fenced, is stopping, or doubts the last grant."""
         self._offer, self._end, self.warned = None, Instant(0, 0), False

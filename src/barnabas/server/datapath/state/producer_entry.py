@@ -1,4 +1,4 @@
-"""What a partition remembers of one producer, and the `.snapshot` file that keeps it."""
+"""The state that a partition keeps for one producer, and the `.snapshot` file that stores it."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from barnabas.wire.primitives import Buffer
 NO_EPOCH: Final = -1
 NO_OFFSET: Final = -1
 BATCHES_KEPT: Final = 5
-"""As many as an idempotent producer may have in flight."""
+"""The batches remembered for each producer: as many as an idempotent one may have in flight."""
 
 RECENT_PRODUCERS: Final = 20_000
-"""A snapshot has the earlier batches of at most so many producers: those that wrote last."""
+"""A snapshot includes earlier batches only for this many producers, those that wrote last."""
 
 SNAPSHOT_VERSION: Final = 1
 _PREFIX: Final = Struct(">hI")
@@ -37,7 +37,7 @@ class CorruptSnapshot(ValueError):
 
 @final
 class SentBatch:
-    """One appended batch of a producer, to recognise when it is sent again."""
+    """One appended batch of a producer, remembered so that a retry is recognised as a duplicate."""
 
     __slots__ = ("base_offset", "first_sequence", "last_offset", "last_sequence", "timestamp")
 
@@ -59,9 +59,11 @@ class SentBatch:
 
 @final
 class Verification:
-    """A pending verification with the coordinator (KIP-890). The object itself is the guard.
+    """A pending check of a transaction with its coordinator (KIP-890).
 
-    `lowest_sequence` keeps a later batch of the producer from overtaking one that is retried.
+    The object itself is the guard: the append is allowed only if the partition still holds this
+    same object. `lowest_sequence` keeps a later batch of the producer from overtaking one that is
+    being retried.
     """
 
     __slots__ = ("epoch", "lowest_sequence", "started_ms", "supports_epoch_bump")
@@ -81,9 +83,10 @@ class Verification:
 
 @final
 class ProducerEntry:
-    """One producer: its epochs, its last batches (oldest first) and where its transaction began.
+    """The state of one producer: its epochs, its last batches (oldest first), and its transaction.
 
-    `next_sequence` is what its next batch starts with, or -1 when no batch is remembered.
+    `next_sequence` is the sequence that its next batch must start with, or -1 if no batch is
+    remembered.
     """
 
     __slots__ = (
@@ -124,7 +127,7 @@ class ProducerEntry:
     def add(self, epoch: int, first: int, delta: int, base_offset: int, timestamp: int) -> None:
         """Remember an appended data batch of `delta` + 1 records, whose first sequence is `first`.
 
-        A new epoch forgets the batches of the old one.
+        If the epoch is new, the batches of the old epoch are forgotten.
         """
         batches = self.batches
         if epoch != self.epoch:
@@ -136,7 +139,8 @@ class ProducerEntry:
         if len(batches) < BATCHES_KEPT:
             batches.append(SentBatch(first, last, base_offset, base_offset + delta, timestamp))
         else:
-            # The oldest object becomes the newest, which spares the allocator and the collector.
+            # Reuse the oldest object for the new batch, which saves an allocation and garbage
+            # collection.
             newest = batches[0]
             for at in range(BATCHES_KEPT - 1):
                 batches[at] = batches[at + 1]
@@ -148,7 +152,7 @@ class ProducerEntry:
         self.last_timestamp = timestamp
 
     def end_transaction(self, epoch: int, coordinator_epoch: int, timestamp: int) -> None:
-        """A marker was appended; it sets the epoch, and keeps the batches of the same one."""
+        """Apply a transaction marker. If it has a new epoch, the remembered batches are forgotten."""
         if epoch != self.epoch:
             self.epoch = epoch
             self.batches.clear()
@@ -158,7 +162,7 @@ class ProducerEntry:
         self.txn_first_offset = NO_OFFSET
 
     def idle(self, now_ms: int, expiration_ms: int) -> bool:
-        """Whether it has expired: no open transaction, and no write for `expiration_ms`."""
+        """Whether the producer has expired: no open transaction, and no write for `expiration_ms`."""
         return self.txn_first_offset < 0 and now_ms - self.last_timestamp >= expiration_ms
 
 
@@ -169,10 +173,11 @@ def _after(sequence: int) -> int:
 
 
 def encode_snapshot(entries: Iterable[ProducerEntry]) -> bytes:
-    """A `.snapshot` file.
+    """Encode the producers' state as a `.snapshot` file.
 
-    Kafka's entry holds one batch. So each earlier batch of a producer gets an entry of its own, in front
-    of the producer's real one. Kafka and earlier releases keep the last entry of a producer id.
+    An entry in Kafka's format holds only one batch. So each earlier batch of a producer gets an
+    extra entry, in front of the producer's real one. Kafka and earlier releases of Barnabas keep
+    only the last entry of each producer id.
     """
     body = bytearray(_COUNT.size)
     count = 0
@@ -204,7 +209,7 @@ def encode_snapshot(entries: Iterable[ProducerEntry]) -> bytes:
 
 
 def _recent_from(entries: list[ProducerEntry]) -> int:
-    """The lowest last offset among the `RECENT_PRODUCERS`."""
+    """The offset that a producer's last batch must reach to be among the `RECENT_PRODUCERS`."""
     if len(entries) <= RECENT_PRODUCERS:
         return 0
     ends = sorted([entry.batches[-1].last_offset if entry.batches else 0 for entry in entries])
@@ -212,7 +217,11 @@ def _recent_from(entries: list[ProducerEntry]) -> int:
 
 
 def _earlier_entry(entry: ProducerEntry, batch: SentBatch) -> bytes:
-    """It opens no transaction. It is never younger than the real entry, so it cannot outlive that."""
+    """Encode the extra snapshot entry for one of a producer's earlier batches.
+
+    The entry has no open transaction. Its timestamp is never later than that of the real entry, so
+    it cannot expire after the real one.
+    """
     return _ENTRY.pack(
         entry.producer_id,
         entry.epoch,
@@ -226,7 +235,7 @@ def _earlier_entry(entry: ProducerEntry, batch: SentBatch) -> bytes:
 
 
 def decode_snapshot(data: Buffer) -> list[ProducerEntry]:
-    """Read a `.snapshot` file. Raises `CorruptSnapshot`: version, CRC or length is wrong."""
+    """Parse a `.snapshot` file. Raises `CorruptSnapshot` if its version, CRC or length is wrong."""
     with memoryview(data) as view, view[_PREFIX.size :] as body:
         try:
             version, crc = _PREFIX.unpack_from(view)

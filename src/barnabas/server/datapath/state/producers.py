@@ -1,7 +1,16 @@
 """Producer state of one partition: idempotence, fencing, open transactions, last stable offset.
 
 The rules are those of Kafka's ProducerStateManager and ProducerAppendInfo (KIP-98, KIP-890). A
-leader asks `check` (or `check_marker`) first and then appends; followers and recovery only append.
+leader calls `check` (or `check_marker`) before it appends. Followers and recovery only append.
+
+A transaction passes through three states at a partition:
+
+* Open, from its first batch on (`_open`).
+* Decided, once its marker is appended (`_completed`). The marker could still be truncated.
+* Stable, once the high watermark has passed the marker. The transaction is then forgotten.
+
+The last stable offset is the first offset of the oldest transaction that is not stable
+(`_unstable`).
 """
 
 from __future__ import annotations
@@ -30,7 +39,7 @@ _INVALID_TXN_STATE: Final = (int(ErrorCode.INVALID_TXN_STATE), None)
 
 
 class CompletedTransaction(NamedTuple):
-    """A transaction that its marker ended; one with `aborted` is an entry of the `.txnindex`."""
+    """A transaction that a marker has ended. An aborted one becomes an entry of the `.txnindex`."""
 
     producer_id: int
     first_offset: int
@@ -38,15 +47,18 @@ class CompletedTransaction(NamedTuple):
     """Offset of the marker."""
     aborted: bool
     last_stable_offset: int
-    """First offset of the next open transaction of another producer, else behind the marker."""
+    """The first offset of the oldest transaction still open, or else the offset after the marker.
+    """
 
 
 @final
 class ProducerStates:
     """All producers that wrote to one partition, and its transactions.
 
-    `end_offset` is what the state covers; set it when appending batches without producer id.
-    `admit(producer id, sequence)` says whether a new producer fits the memory limit; if
+    `end_offset` is the log offset up to which this state is current. The caller sets it when it
+    appends batches without a producer id.
+
+    `admit(producer id, sequence)` says whether a new producer fits the memory limit. If it does
     not, `check` and `start_verification` return NOT_ENOUGH_REPLICAS (19), which all clients retry.
     """
 
@@ -67,14 +79,18 @@ class ProducerStates:
         self._producers: dict[int, ProducerEntry] = {}
         self._verifications: dict[int, Verification] = {}
         self._any_transaction = False
-        """Whether a transaction has ever been here. Most partitions need not look further."""
+        """Whether the partition has ever had a transaction. Most have not, and can skip the rest.
+        """
         # Transactions begin in offset order, so insertion order is order by first offset.
         self._open: OrderedDict[int, int] = OrderedDict()
         """First offset -> producer id of undecided transactions."""
         self._unstable: OrderedDict[int, None] = OrderedDict()
-        """First offsets of undecided ones, and of decided ones above the high watermark."""
+        """The first offsets of open transactions, and of decided ones whose marker is not
+        committed.
+        """
         self._completed: deque[tuple[int, int]] = deque()
-        """(marker offset, first offset) of decided ones above the high watermark."""
+        """(marker offset, first offset) of each decided transaction whose marker is not committed.
+        """
 
     @property
     def producers(self) -> Mapping[int, ProducerEntry]:
@@ -93,15 +109,15 @@ class ProducerStates:
 
     @property
     def entries(self) -> int:
-        """Producers and verifications that are remembered."""
+        """The number of producers and verifications that are remembered."""
         return len(self._producers) + len(self._verifications)
 
     def knows(self, producer_id: int) -> bool:
-        """Whether anything is remembered of a producer."""
+        """Whether the partition has an entry or a verification for this producer."""
         return producer_id in self._producers or producer_id in self._verifications
 
     def has_sequence(self, producer_id: int) -> bool:
-        """Whether a producer's next sequence is known; if not, `check` lets any pass."""
+        """Whether a producer's next sequence is known. If it is not, `check` accepts any sequence."""
         entry = self._producers.get(producer_id)
         return entry is not None and entry.epoch != NO_EPOCH
 
@@ -109,7 +125,7 @@ class ProducerStates:
         return self.knows(producer_id) or self.admit is None or self.admit(producer_id, sequence)
 
     def continues(self, producer_id: int, epoch: int, sequence: int, transactional: bool) -> bool:
-        """Whether a batch simply follows its producer's last one, so that `check` lets it pass."""
+        """Whether a batch directly follows its producer's last one, so that `check` can be skipped."""
         entry = self._producers.get(producer_id)
         return (
             entry is not None
@@ -127,13 +143,19 @@ class ProducerStates:
         client: bool = True,
         verify: bool = True,
     ) -> tuple[int, SentBatch | None]:
-        """(error code, duplicate) for a data batch with a producer id; (0, None) lets it pass.
+        """Check a data batch that has a producer id. Returns (error code, duplicate).
 
-        A duplicate of one of the last five batches is (0, the batch as it was appended): respond
-        with its offsets, append nothing. Errors: INVALID_PRODUCER_EPOCH (47),
-        OUT_OF_ORDER_SEQUENCE_NUMBER (45), INVALID_TXN_STATE (48). `client` False (a coordinator's
-        own write) skips sequences; `verify` is `transaction.partition.verification.enable`, and
-        `guard` what `start_verification` gave for this request.
+        (0, None) means that the batch may be appended. For a duplicate of one of the last five
+        batches, the result is (0, the original batch). The caller then responds with the original's
+        offsets and appends nothing. The errors are INVALID_PRODUCER_EPOCH (47),
+        OUT_OF_ORDER_SEQUENCE_NUMBER (45), INVALID_TXN_STATE (48), and NOT_ENOUGH_REPLICAS (19) at
+        the memory limit.
+
+        Args:
+            header: The batch's header.
+            guard: What `start_verification` returned for this request.
+            client: False for a coordinator's own write, whose sequence is not checked.
+            verify: The value of `transaction.partition.verification.enable`.
         """
         epoch = header.producer_epoch
         if self.continues(header.producer_id, epoch, header.base_sequence, header.is_transactional):
@@ -166,11 +188,14 @@ class ProducerStates:
     def start_verification(
         self, producer_id: int, sequence: int, epoch: int, supports_epoch_bump: bool, now_ms: int
     ) -> tuple[int, Verification | None]:
-        """(error code, guard) before asking the coordinator whether the transaction is real.
+        """Prepare to verify a transaction with its coordinator. Returns (error code, guard).
 
-        (0, None): open already, nothing to ask. With a guard: ask, then `check` with it. The
-        error is INVALID_PRODUCER_EPOCH (47). `supports_epoch_bump`: the client uses transactions
-        of version 2 (Produce v12+).
+        (0, None) means that the transaction is already open here, and needs no verification. If
+        there is a guard, the caller verifies the transaction and then passes the guard to `check`.
+        The errors are INVALID_PRODUCER_EPOCH (47), and NOT_ENOUGH_REPLICAS (19) at the memory
+        limit.
+
+        `supports_epoch_bump` means that the client uses transactions of version 2 (Produce v12+).
         """
         entry = self._producers.get(producer_id)
         if entry is not None and epoch < entry.epoch:
@@ -192,7 +217,7 @@ class ProducerStates:
         self._verifications.pop(producer_id, None)
 
     def append(self, header: BatchHeader, base_offset: int, timestamp: int) -> None:
-        """`add`, for a batch whose header has been read."""
+        """Like `add`, but takes the fields from a parsed header."""
         self.add(
             header.producer_id,
             header.producer_epoch,
@@ -213,10 +238,10 @@ class ProducerStates:
         base_offset: int,
         timestamp: int,
     ) -> None:
-        """Take note of a data batch with a producer id, appended at `base_offset`.
+        """Record a data batch with a producer id that was appended at `base_offset`.
 
-        `delta` is its last offset delta, and `timestamp` its max timestamp as stored (ms). Never fails:
-        followers and recovery trust the log.
+        `delta` is its last offset delta, and `timestamp` its max timestamp as stored (ms). This
+        never fails, because followers and recovery trust the log.
         """
         entry = self._producers.get(producer_id)
         if entry is None:
@@ -237,11 +262,14 @@ class ProducerStates:
     def check_marker(
         self, producer_id: int, epoch: int, coordinator_epoch: int, transaction_version: int
     ) -> int:
-        """Error code for a transaction marker that a coordinator sends; 0 lets it pass.
+        """Check a transaction marker from a coordinator. Returns an error code, or 0 to accept it.
 
-        INVALID_PRODUCER_EPOCH (47): older than what is known; with transactions of version 2 also
-        the same epoch, unless it repeats a marker (KAFKA-19999) or the epoch cannot rise.
-        TRANSACTION_COORDINATOR_FENCED (52): a marker of a newer coordinator was seen.
+        INVALID_PRODUCER_EPOCH (47): the marker's epoch is older than the producer's. With
+        transactions of version 2 an equal epoch is refused too, unless the marker is a repeat
+        (KAFKA-19999) or the epoch is at its maximum.
+
+        TRANSACTION_COORDINATOR_FENCED (52): the partition has seen a marker from a newer
+        coordinator.
         """
         entry = self._producers.get(producer_id)
         if epoch < (NO_EPOCH if entry is None else entry.epoch):
@@ -266,10 +294,12 @@ class ProducerStates:
         commit: bool,
         coordinator_epoch: int,
     ) -> CompletedTransaction | None:
-        """Take note of a marker at `offset`; what it ended, or None when nothing was open.
+        """Record a marker at `offset`. Returns the transaction that it ended, or None if none was
+        open.
 
-        `timestamp` is that of the marker record (ms). Write the result to the transaction index
-        when it is `aborted`. The last stable offset moves once the high watermark has passed.
+        `timestamp` is that of the marker record (ms). If the result is `aborted`, the caller writes
+        it to the transaction index. The last stable offset moves once the high watermark has passed
+        the marker.
         """
         entry = self._producers.get(producer_id)
         if entry is None:
@@ -291,9 +321,11 @@ class ProducerStates:
         return CompletedTransaction(producer_id, first_offset, offset, not commit, stable)
 
     def first_unstable_offset(self, high_watermark: int) -> int | None:
-        """First offset of a transaction undecided, or decided by a marker not below the watermark.
+        """The first offset of the oldest transaction that is open, or whose marker is not
+        committed.
 
-        Forgets what was decided below `high_watermark`, which must never go back.
+        Returns None if there is no such transaction. The call also forgets transactions whose
+        marker is below `high_watermark`, so that argument must never decrease.
         """
         if not self._any_transaction:
             return None
@@ -303,7 +335,7 @@ class ProducerStates:
         return next(iter(self._unstable), None)
 
     def last_stable_offset(self, high_watermark: int) -> int:
-        """How far read_committed consumers may read; the log start still bounds it from below."""
+        """How far read_committed consumers may read. The result may be below the log start offset."""
         first = self.first_unstable_offset(high_watermark)
         return high_watermark if first is None else min(first, high_watermark)
 
@@ -322,7 +354,7 @@ class ProducerStates:
         return len(idle)
 
     def log_start_moved(self, log_start: int) -> None:
-        """The log now starts at `log_start`: transactions decided below it no longer matter."""
+        """Forget the transactions whose markers are below the new log start offset."""
         self.first_unstable_offset(log_start)
         self.end_offset = max(self.end_offset, log_start)
 
@@ -355,7 +387,7 @@ class ProducerStates:
 def _in_sequence(
     header: BatchHeader, entry: ProducerEntry | None, verification: Verification | None
 ) -> bool:
-    """Whether a client's batch continues what is known of its producer."""
+    """Whether a client's batch has a sequence number that its producer may send next."""
     sequence = header.base_sequence
     if verification is not None:
         nothing_known = entry is None or not entry.batches

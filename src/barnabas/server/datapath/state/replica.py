@@ -1,9 +1,34 @@
-"""One replica of a partition: its role, leader epoch, in-sync replicas and high watermark.
+"""One replica of a partition: its role, leader epoch, in-sync replicas (ISR) and high watermark.
 
-Pure: offsets, times and metadata come in, decisions go out. The leader counts a follower towards
-the high watermark from the moment it asks the controller to add it to the ISR until the controller
-confirms its removal (the maximal ISR of KIP-497), so the controller can never elect a replica that
-lacks a committed record.
+The module is pure: offsets, times and metadata come in, and decisions go out.
+
+A leader moves the high watermark (`advance`) to the lowest end offset of itself and the followers
+that it counts (`_counted`). A follower adopts the leader's high watermark, as far as its own log
+reaches.
+
+For the leader, each follower is in one of these states:
+
+| state    | fields                         | counted | next state                               |
+|----------|--------------------------------|---------|------------------------------------------|
+| lagging  | not in `isr`                   | no      | joining, once it keeps up (`expand`)     |
+| joining  | `Follower.joining`             | yes     | proposed, at the watermark (`expand`)    |
+| proposed | only in `proposed_isr`         | yes     | in sync (`isr_accepted`)                 |
+| in sync  | in `isr`                       | yes     | leaving, if it lags too long (`shrink`)  |
+| leaving  | in `isr`, not in the proposal  | yes     | lagging (`isr_accepted`)                 |
+
+Only the controller changes the ISR. The leader sets `proposed_isr`, and `server/replicas/isr.py`
+sends it. The proposal ends with `isr_accepted`, with `isr_refused`, or when newer metadata arrives
+(`apply`). There is at most one proposal at a time.
+
+Invariants:
+
+* A follower is counted from when the leader proposes to add it until the controller confirms its
+  removal (the maximal ISR of KIP-497). So the controller can never elect an in-sync replica that
+  lacks a committed record.
+* `advance` never lowers the high watermark. On a leader it does not raise it either while the ISR
+  is smaller than `min.insync.replicas`, or than the number of replicas if that is less.
+* A follower is proposed by `expand` only when it has reached both the high watermark and the start
+  of the leader's epoch. A new leader's high watermark may be behind what its predecessor committed.
 """
 
 from __future__ import annotations
@@ -20,7 +45,7 @@ NEVER_MS: Final = -(2**60)
 
 @final
 class Follower:
-    """What the leader knows of another replica, from its fetches in this leader epoch."""
+    """What the leader knows about another replica, from its fetches in this leader epoch."""
 
     __slots__ = (
         "broker_epoch",
@@ -40,25 +65,27 @@ class Follower:
         self.broker_epoch: int = NO_EPOCH
         self.end_offset: int = UNKNOWN
         self.log_start_offset: int = UNKNOWN
-        #: When it last had everything that the leader had.
+        #: When the follower last had everything that the leader had.
         self.caught_up_ms = caught_up_ms
         #: The time of its last fetch, and the leader's end offset at that time.
         self.fetched_ms: int = NEVER_MS
         self.leader_end = 0
-        #: Where the records last sent to it begin, and how often they were sent before.
+        #: The offset of the records last sent to the follower, and how often in a row they were
+        #: resent.
         self.sent_offset: int = UNKNOWN
         self.repeats = 0
-        #: Outside the ISR but keeping up. The high watermark waits for it: under a steady load it
-        #: could otherwise never reach the watermark, and never join.
+        #: Whether the follower is outside the ISR but keeping up. The high watermark then waits for
+        #: it. Under steady load it could otherwise never reach the watermark, and so never join.
         self.joining = False
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
-        """Note a fetch at `offset`."""
+        """Record a fetch at `offset`, while the leader's log ends at `leader_end`."""
         if offset >= leader_end:
             self.caught_up_ms = now_ms
         elif offset >= self.leader_end:
-            # A fetch session does not repeat idle partitions. A follower that was at the end has
-            # been waiting there until now.
+            # The follower has reached the leader's end as of its previous fetch. If it was already
+            # there then, it has been caught up until now, because a fetch session does not repeat
+            # idle partitions.
             waited = self.end_offset >= self.leader_end
             self.caught_up_ms = max(self.caught_up_ms, now_ms if waited else self.fetched_ms)
         self.end_offset = offset
@@ -102,11 +129,11 @@ class Replica:
         self.epoch_start_offset = 0
         self.replicas: tuple[int, ...] = ()
         self.isr: tuple[int, ...] = ()
-        #: The ISR that the controller was asked for, until the outcome is known.
+        #: The ISR that was proposed to the controller, until the outcome is known.
         self.proposed_isr: tuple[int, ...] | None = None
         self.followers: dict[int, Follower] = {}
         self.high_watermark = 0
-        #: On a follower: what the leader of this epoch last reported.
+        #: On a follower: the high watermark that the leader of this epoch last reported.
         self.leader_high_watermark: int = UNKNOWN
         self._counted: list[Follower] = []
 
@@ -127,10 +154,12 @@ class Replica:
         end_offset: int,
         now_ms: int,
     ) -> bool:
-        """Adopt what the metadata log says; true when a new leadership of this node begins.
+        """Adopt the partition's state from the metadata log. Returns True if this node begins to
+        lead.
 
-        A partition epoch below the known one is stale and ignored (KIP-497). On a new leader epoch
-        the caller must write (epoch, end_offset) to the epoch cache before it appends.
+        A partition epoch below the known one is stale, and is ignored (KIP-497). On True, which a
+        new leader epoch of the same leader also returns, the caller must write (epoch, end_offset)
+        to the epoch cache before it appends.
         """
         if partition_epoch < self.partition_epoch:
             return False
@@ -157,7 +186,7 @@ class Replica:
         return begins
 
     def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
-        """Compare the epoch a client believes in with ours (KIP-320); -1 skips the check."""
+        """Compare a client's leader epoch with this replica's (KIP-320). -1 skips the check."""
         if current_leader_epoch == NO_EPOCH or current_leader_epoch == self.leader_epoch:
             return ErrorCode.NONE
         if current_leader_epoch < self.leader_epoch:
@@ -167,11 +196,11 @@ class Replica:
     # -- watermarks ------------------------------------------------------------------------------
 
     def advance(self, own_end: int, min_insync_replicas: int) -> bool:
-        """Move the high watermark to what every in-sync replica holds; true when it moved.
+        """Move the high watermark to what every in-sync replica holds. Returns True if it moved.
 
-        It never goes back, and stays while the ISR is smaller than the effective minimum
-        (min.insync.replicas capped by the number of replicas). A follower takes the leader's, as
-        far as its own log reaches.
+        It never goes back, and it stays put while the ISR is smaller than the effective minimum
+        (min.insync.replicas, capped by the number of replicas). A follower adopts the leader's high
+        watermark, as far as its own log reaches.
         """
         if own_end <= self.high_watermark:
             return False
@@ -200,10 +229,12 @@ class Replica:
     # -- the ISR, on the leader ------------------------------------------------------------------
 
     def expand(self, follower: Follower, now_ms: int, max_lag_ms: int) -> bool:
-        """A follower outside the ISR, on a broker that may join it, has just fetched. True when
-        that makes a new `proposed_isr`, which the caller sends to the controller."""
+        """Handle a fetch from a follower that is outside the ISR, and whose broker may join it.
+
+        Returns True if there is a new `proposed_isr`, which the caller sends to the controller.
+        """
         follower.joining = now_ms - follower.caught_up_ms <= max_lag_ms
-        # Below the start of this epoch the watermark may be older than what is committed.
+        # A new leader's watermark may be behind what is committed, so the epoch's start counts too.
         reached = follower.end_offset >= max(self.high_watermark, self.epoch_start_offset)
         proposes = reached and self.proposed_isr is None
         if proposes:
@@ -212,9 +243,10 @@ class Replica:
         return proposes
 
     def admit(self, follower_id: int) -> bool:
-        """A follower holds more than this leader. True when that makes a new `proposed_isr`.
+        """Propose a follower for the ISR that has committed records which this leader lacks.
 
-        Its fetches are not recorded, so nothing is committed from here on.
+        Returns True if there is a new `proposed_isr`. The follower's fetches are not recorded, so
+        nothing more is committed from here on.
         """
         if self.proposed_isr is not None:
             return False
@@ -223,7 +255,11 @@ class Replica:
         return True
 
     def shrink(self, leader_end: int, now_ms: int, max_lag_ms: int) -> bool:
-        """The periodic check. True when followers lag and there is a new `proposed_isr`."""
+        """Propose to remove the followers that have lagged for over `max_lag_ms`. Called
+        periodically.
+
+        Returns True if there is a new `proposed_isr`.
+        """
         lagging: list[int] = []
         for follower in self.followers.values():
             if follower.end_offset >= leader_end:
@@ -241,7 +277,7 @@ class Replica:
         return True
 
     def isr_accepted(self, isr: tuple[int, ...], partition_epoch: int) -> None:
-        """The controller has committed the proposal."""
+        """Adopt the ISR that the controller has committed in response to the proposal."""
         if partition_epoch < self.partition_epoch:
             return
         for added in isr:
@@ -253,7 +289,7 @@ class Replica:
         self.isr_refused()
 
     def isr_refused(self) -> None:
-        """The proposal is certain not to take effect."""
+        """Drop the proposal. Call this only when it is certain not to take effect."""
         self.proposed_isr = None
         self.forget_joining()
 
@@ -264,6 +300,7 @@ class Replica:
         self._count()
 
     def _count(self) -> None:
+        """Recompute which followers the high watermark waits for."""
         proposed = self.proposed_isr or ()
         self._counted = [
             f for f in self.followers.values() if f.joining or f.id in self.isr or f.id in proposed
