@@ -1,6 +1,11 @@
-"""Cluster metadata: records, the image they fold into, and the controller's decisions.
+"""Cluster metadata: its records, the image that they build, and the controller's decisions.
 
-Everything here is pure. The metadata log is the only store: an image is a fold over its records
-(`delta`), a snapshot is an image written back as records (`snapshot`), and a controller decision
-(`controller`) reads an image and returns records plus a reply, changing nothing.
+Everything here is pure, with no clock or I/O. The metadata log is the only source of truth. An
+*image* (`image`) is the cluster's state at one offset of that log. It is built by replaying the
+records in order (`delta`), which is also called *folding* them. A snapshot is an image written out
+as records again (`snapshot`). A controller *decision* (`controller`) reads an image and returns
+records and a response, without changing anything.
+
+Begin with `image.metadata` and `delta`. `framing` and `record_types` have the format of a record,
+and `features` and `releases` the levels that select it. The package `metadata_store` keeps the log.
 """

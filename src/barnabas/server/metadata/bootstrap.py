@@ -31,7 +31,10 @@ FAILOVER = "Controller failover"
 
 
 def bootstrap_records(levels: Mapping[str, int] | None = None) -> list[Message]:
-    """FeatureLevelRecords of a new cluster, metadata.version first; features at 0 are left out."""
+    """The FeatureLevelRecords of a new cluster, with metadata.version first.
+
+    Features at level 0 are left out.
+    """
     chosen = initial_levels() if levels is None else levels
     records: list[Message] = [
         FeatureLevelRecord(
@@ -47,7 +50,7 @@ def bootstrap_records(levels: Mapping[str, int] | None = None) -> list[Message]:
 
 
 def encode_bootstrap(records: Sequence[Message], now_ms: int) -> bytes:
-    """Content of `bootstrap.checkpoint`, which every log directory gets when it is formatted."""
+    """Encode `bootstrap.checkpoint`, which formatting writes to every log directory."""
     batches = write_snapshot(
         records,
         epoch=0,
@@ -59,7 +62,7 @@ def encode_bootstrap(records: Sequence[Message], now_ms: int) -> bytes:
 
 
 def decode_bootstrap(data: Buffer) -> list[Message]:
-    """Records in `bootstrap.checkpoint`. Raises MetadataError."""
+    """Decode the records in `bootstrap.checkpoint`. Raises MetadataError."""
     records: list[Message] = []
     read_snapshot(data, records.append)
     return records
@@ -72,11 +75,12 @@ def activation_records(
     default_min_isr: int,
     open_transaction: bool,
 ) -> list[list[Message]]:
-    """What the new active controller appends first, as atomic batches (KIP-868).
+    """The batches that a new controller must append before it becomes active (KIP-868).
 
-    On an empty log: the bootstrap records, in one metadata transaction where metadata.version
-    has them. Otherwise an abort, when the former controller left a transaction open. Raises
-    MetadataError when the open transaction cannot be aborted at this metadata.version.
+    On an empty log these are the bootstrap records, in one metadata transaction if metadata.version
+    supports transactions. Otherwise the result is an abort if the former controller left a
+    transaction open, and else nothing. Raises MetadataError if an open transaction cannot be
+    aborted at this metadata.version.
     """
     if image.features.metadata_version is None:
         return _first_activation(bootstrap, default_min_isr, open_transaction)
@@ -88,7 +92,10 @@ def activation_records(
 
 
 def with_cluster_min_isr(bootstrap: Sequence[Message], default_min_isr: int) -> list[Message]:
-    """Eligible leaders need one min.insync.replicas for the whole cluster (KIP-966)."""
+    """Add a cluster-wide min.insync.replicas to the bootstrap records, if they need and lack one.
+
+    They need it if they enable eligible leader replicas (KIP-966).
+    """
     records = list(bootstrap)
     needed = any(
         isinstance(r, FeatureLevelRecord) and r.name == ELR_VERSION and r.feature_level > 0

@@ -21,9 +21,11 @@ from barnabas.wire.message import Message
 
 
 class MetadataDelta:
-    """Changes on top of `image`. An area that no record touched stays None.
+    """The changes that replayed records make on top of `image`.
 
-    After `replay` raised MetadataError the delta is half done and must be thrown away.
+    There is one field for each area of the image, such as topics or ACLs. It stays None until a
+    record touches that area. If `replay` raises MetadataError, the delta is half updated and must
+    be discarded.
     """
 
     __slots__ = (
@@ -53,16 +55,16 @@ class MetadataDelta:
 
     @property
     def empty(self) -> bool:
-        """Whether nothing was touched."""
+        """Whether no record has touched any area."""
         return all(getattr(self, name) is None for name in self.__slots__ if name != "image")
 
     def replay_all(self, records: Iterable[Message]) -> None:
-        """Fold records in order. Raises MetadataError."""
+        """Replay records in order. Raises MetadataError."""
         for record in records:
             self.replay(record)
 
     def replay(self, record: Message) -> None:
-        """Fold one record. Raises MetadataError when it does not fit the state."""
+        """Replay one record. Raises MetadataError if it contradicts the current state."""
         match record:
             case r.TopicRecord():
                 self._topics().create(record)
@@ -85,14 +87,15 @@ class MetadataDelta:
             case r.NoOpRecord() if ids := get_tag(record, REMOVED_TOPICS):
                 self._topics().removed += (ids[at : at + 16] for at in range(0, len(ids), 16))
             case r.NoOpRecord() | r.ZkMigrationStateRecord():
-                # A heartbeat of Kafka's controller; a left-over of a finished migration.
+                # Neither changes the image. Kafka's controller writes a NoOpRecord as a heartbeat,
+                # and the other is left over from a finished migration from ZooKeeper.
                 return
             case _:
                 if not (self._replay_cluster(record) or self._replay_security(record)):
                     raise MetadataError(f"{record.NAME} cannot be replayed")
 
     def apply(self, provenance: Provenance) -> MetadataImage:
-        """The new image, which ends at `provenance`."""
+        """Build the new image. `provenance` identifies the last record that was replayed."""
         old = self.image
         return MetadataImage(
             provenance,

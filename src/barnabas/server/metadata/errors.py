@@ -1,4 +1,4 @@
-"""What can be wrong with metadata records."""
+"""The error for metadata records that cannot be read or applied."""
 
 
 class MetadataError(Exception):

@@ -12,7 +12,7 @@ ELR_VERSION = "eligible.leader.replicas.version"
 SHARE_VERSION = "share.version"
 STREAMS_VERSION = "streams.version"
 
-# Levels of metadata.version that change what is written (names of Apache Kafka's releases).
+# The levels of metadata.version that change what is written, each with its name in Apache Kafka.
 MV_MINIMUM = 7  # 3.3-IV3, the lowest level that a 4.x node runs at
 MV_REGISTER_BROKER_V2 = 8  # 3.4-IV0
 MV_SCRAM = 11  # 3.5-IV2
@@ -28,24 +28,27 @@ MV_CONTROLLER_UNREGISTRATION = 33  # 4.4-IV2
 MV_LATEST = 33  # the latest production level
 
 # Features that a Barnabas broker announces in its registration. They are never finalised, and
-# Kafka's controller stores them unchanged.
+# Kafka's controller stores them unchanged. In order, they mean that the broker reports its log ends
+# (see `controller.log_comparison`), sends frequent heartbeats, and has restarted after a clean
+# stop.
 REPORTS_LOG_ENDS = "barnabas.log.ends"
 SHORT_HEARTBEATS = "barnabas.short.heartbeats"
 CLEAN_RESTART = "barnabas.clean.restart"
 
-#: Levels of metadata.version that cannot be downgraded from, because records changed with them.
+#: The levels of metadata.version at which records changed. A downgrade cannot go below one that the
+#: cluster has reached.
 _MV_CHANGES = frozenset({7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33})
 
 
 class LevelRange(NamedTuple):
-    """Supported levels, both ends included."""
+    """The lowest and highest level of a feature that a node supports, both inclusive."""
 
     min: int
     max: int
 
 
 def supported_features() -> dict[str, LevelRange]:
-    """What a 4.4.0 node announces in ApiVersions and when it registers."""
+    """The levels that a Kafka 4.4.0 node announces in ApiVersions and in its registration."""
     return {
         METADATA_VERSION: LevelRange(MV_MINIMUM, MV_LATEST),
         KRAFT_VERSION: LevelRange(0, 1),
@@ -58,9 +61,9 @@ def supported_features() -> dict[str, LevelRange]:
 
 
 def initial_levels() -> dict[str, int]:
-    """Finalised levels of a new 4.4 cluster; metadata.version comes first.
+    """The finalised levels of a new 4.4 cluster, with metadata.version first.
 
-    kraft.version is not among them: it is a control record, and 0 under static voters.
+    kraft.version is not among them. It is stored in a control record, and is 0 with static voters.
     """
     return {
         METADATA_VERSION: MV_LATEST,
@@ -80,5 +83,5 @@ def dependencies(name: str, level: int) -> dict[str, int]:
 
 
 def metadata_changed(low: int, high: int) -> bool:
-    """Whether a log written at metadata.version `high` may hold what `low` does not know."""
+    """Whether a log written at metadata.version `high` may have data that level `low` lacks."""
     return any(low < level <= high for level in _MV_CHANGES)

@@ -1,7 +1,8 @@
-"""The value of a record in the metadata log: frame version, type, version, body.
+"""Encodes and decodes the value of a record in the metadata log.
 
-All three numbers are unsigned varints. An unknown type or version is fatal (`MetadataError`):
-metadata.version exists so that a node never meets one.
+A value is the frame version, the record's type and the record's version, as unsigned varints,
+followed by the body. An unknown type or version is fatal (`MetadataError`). metadata.version exists
+to ensure that no node ever has to read one.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ from barnabas.wire.message import Message
 from barnabas.wire.primitives import Buffer, read_uvarint, write_uvarint
 
 FRAME_VERSION = 1
-"""0 was a preview format that no release reads any more."""
+"""The only supported frame version. Version 0 was a preview format that no release reads."""
 
 
 def encode_record(record: Message, version: int) -> bytes:
-    """The framed value of `record` in `version` of its own format."""
+    """Encode `record` with its frame, in `version` of the record's own format."""
     out = bytearray()
     write_uvarint(out, FRAME_VERSION)
     write_uvarint(out, record.API_KEY)
@@ -43,14 +44,15 @@ def encode_record(record: Message, version: int) -> bytes:
 
 
 def encode_records(records: Iterable[Message], metadata_version: int) -> list[bytes]:
-    """Framed values of records, in the versions of a metadata.version."""
+    """Encode records with their frames, each in the version that `metadata_version` selects."""
     return [encode_record(r, record_version(r, metadata_version)) for r in records]
 
 
 def decode_record(value: Buffer) -> Message:
-    """The record in a framed value.
+    """Decode a framed value into its record.
 
-    Raises MetadataError: wrong frame version, unknown type or version, damaged or left-over bytes.
+    Raises MetadataError for a wrong frame version, an unknown type or version, and damaged or
+    surplus bytes.
     """
     view = memoryview(value)
     try:

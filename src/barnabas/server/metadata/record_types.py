@@ -107,4 +107,4 @@ RECORD_TYPES: Mapping[int, type[Message]] = MappingProxyType(
         )
     }
 )
-"""Record class by type number. Kafka retired 6, 13 and 16."""
+"""The record class for each type number. Kafka has retired the numbers 6, 13 and 16."""

@@ -19,7 +19,7 @@ from barnabas.server.metadata.features import (
     supported_features,
 )
 
-#: (release, how many levels it has), from the lowest level that is supported.
+#: Each Kafka release after 3.3, with the number of metadata.version levels that it added.
 _RELEASES: Final = (
     ("3.4", 1),
     ("3.5", 3),
@@ -33,12 +33,12 @@ _RELEASES: Final = (
     ("4.3", 1),
     ("4.4", 3),
 )
-#: 3.3 had levels before the lowest one that is supported.
+#: The name of each supported level. Of release 3.3, only the last level is supported.
 _NAMES: Final = (
     "3.3-IV3",
     *(f"{release}-IV{n}" for release, count in _RELEASES for n in range(count)),
 )
-#: The default level of each feature, by the metadata.version from which it applies.
+#: For each feature, maps a metadata.version to the default level that applies from there on.
 _DEFAULTS: Final = {
     TRANSACTION_VERSION: {24: 2},
     GROUP_VERSION: {22: 1},
@@ -49,14 +49,17 @@ _DEFAULTS: Final = {
 
 
 def release_name(level: int) -> str:
-    """The name of a level of metadata.version: `4.3-IV0`; the bare number of an unknown one."""
+    """The name of a metadata.version level, such as `4.3-IV0`. An unknown level gives its number."""
     if MV_MINIMUM <= level <= MV_LATEST:
         return _NAMES[level - MV_MINIMUM]
     return str(level)
 
 
 def release_level(text: str) -> int:
-    """The level that `4.3`, `4.3.1` (the last of a release) or `4.3-IV0` name. Raises ValueError."""
+    """The metadata.version level that a name such as `4.3-IV0` stands for. Raises ValueError.
+
+    A release such as `4.3` or `4.3.1` stands for its last level.
+    """
     name = ".".join(text.split(".")[:2])
     for level in range(MV_LATEST, MV_MINIMUM - 1, -1):
         full = release_name(level)
@@ -68,9 +71,9 @@ def release_level(text: str) -> int:
 
 
 def levels_at(metadata_version: int) -> dict[str, int]:
-    """Levels of all features of a cluster of that release, metadata.version first.
+    """The default levels of all features at a metadata.version, with metadata.version first.
 
-    Without kraft.version, which depends on how the quorum is formatted.
+    kraft.version is left out, because it depends on how the quorum is formatted.
     """
     levels = {METADATA_VERSION: metadata_version}
     for name, steps in _DEFAULTS.items():
@@ -82,10 +85,10 @@ def levels_at(metadata_version: int) -> dict[str, int]:
 def formatted_levels(
     release: int | None, features: Mapping[str, int], *, dynamic: bool
 ) -> dict[str, int]:
-    """Levels with which a cluster is formatted: those of the release, overridden by `features`.
+    """The levels with which a cluster is formatted: those of `release`, overridden by `features`.
 
-    `dynamic`: the voters are named in the metadata log, not in the configuration, which is what
-    kraft.version says. Raises ValueError with a sentence.
+    `dynamic` is true if the voters are named in the metadata log and not in the configuration. It
+    determines kraft.version. Raises ValueError with a message for the user.
     """
     if METADATA_VERSION in features and release is not None:
         raise ValueError(f"Give the release, or {METADATA_VERSION}, not both.")

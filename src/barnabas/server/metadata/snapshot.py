@@ -1,8 +1,8 @@
-"""Snapshots: an image written back as records, in Kafka's file format (KIP-630).
+"""Writes an image's records as a snapshot, and reads them back, in Kafka's format (KIP-630).
 
-A snapshot file is a sequence of record batches with offsets from 0 on and the snapshot's epoch as
-leader epoch: a control batch with the header, data batches of framed records, a control batch
-with the footer. `bootstrap.checkpoint` has the same form.
+A snapshot file is a sequence of record batches. A control batch with the header comes first, then
+data batches of metadata records, and last a control batch with the footer. Offsets start at 0, and
+each batch has the snapshot's epoch as its leader epoch. `bootstrap.checkpoint` has the same format.
 """
 
 from __future__ import annotations
@@ -26,14 +26,19 @@ from barnabas.wire.messages.voters_record import VotersRecord
 from barnabas.wire.primitives import Buffer
 
 RECORDS_PER_BATCH = 1024
-"""As Kafka's snapshot writer. A record stays far below the 8 KiB that make a batch of 8 MiB."""
+"""The records in each data batch, as in Kafka. A batch could reach `BATCH_LIMIT` only with records
+of 8 KiB on average, and they are far smaller.
+"""
 
 BATCH_LIMIT = 8 * 1024 * 1024 + 61
 """Bytes of the largest batch that Kafka writes to a metadata log or snapshot."""
 
 
 class SnapshotContent(NamedTuple):
-    """What a snapshot says about itself. `voters` and kraft_version 1 under a dynamic quorum."""
+    """The contents of a snapshot's control records.
+
+    For a dynamic quorum, `kraft_version` is 1 and `voters` is set.
+    """
 
     last_contained_timestamp_ms: int
     kraft_version: int
@@ -49,9 +54,9 @@ def write_snapshot(
     now_ms: int,
     control: Iterable[tuple[ControlType, Message]] = (),
 ) -> Iterator[bytearray]:
-    """The batches of a snapshot, one by one, so that the file never is in memory as a whole.
+    """Yield the batches of a snapshot one by one, so that the whole file is never in memory.
 
-    `control`: further messages for the first batch (KRAFT_VERSION, KRAFT_VOTERS).
+    `control` has further control records for the first batch (KRAFT_VERSION and KRAFT_VOTERS).
     """
     header = SnapshotHeaderRecord(last_contained_log_timestamp=last_contained_timestamp_ms)
     first = [(ControlType.SNAPSHOT_HEADER, header), *control]
@@ -71,9 +76,10 @@ def write_snapshot(
 
 
 def read_snapshot(data: Buffer, on_record: Callable[[Message], None]) -> SnapshotContent:
-    """Hand the records of a snapshot file to `on_record`, one by one.
+    """Pass each record of a snapshot to `on_record`, and return what its control records say.
 
-    Raises MetadataError for damage or a missing end; some records were handed over then.
+    Raises MetadataError if the snapshot is damaged or incomplete. `on_record` may have been called
+    by then.
     """
     content = SnapshotContent(-1, 0, None)
     complete = False

@@ -1,4 +1,8 @@
-"""Long work as a generator that pauses, so that its caller can let others run in between."""
+"""Long computations as generators that pause, so that they need not block the event loop.
+
+Such a generator (`Steps`) yields None after each small piece of work, called a *step*, and returns
+its result. The caller decides whether to let other work run between steps.
+"""
 
 from __future__ import annotations
 
@@ -8,16 +12,16 @@ from typing import Any, Final, TypeAlias, TypeVar
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]
 Pace: TypeAlias = Callable[[Steps[Any]], Awaitable[Any]]
-"""Runs steps over many turns of the event loop, and returns their value."""
+"""Spreads steps over many iterations of the event loop, and returns their result."""
 
-#: Partitions or records between two pauses: up to 0.2 ms.
+#: How many partitions or records one step handles, which takes up to 0.2 ms.
 STEP: Final = 16
-#: Steps that run without a pause: enough for a change of 64 records.
+#: How many steps `paced` runs before its first pause. This is enough for a change of 64 records.
 AT_ONCE: Final = 24
 
 
 def collect(items: Iterable[T]) -> Steps[list[T]]:
-    """As `list`, for items that are computed as they are taken."""
+    """Collect a lazily computed iterable into a list, pausing after every `STEP` items."""
     found = []
     for item in items:
         found.append(item)
@@ -37,7 +41,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 async def paced(steps: Steps[T], pace: Pace | None) -> T:
-    """Run the first few steps at once and the rest at `pace`. Returns their value."""
+    """Run the first `AT_ONCE` steps immediately and the rest through `pace`. Returns their result."""
     value: T
     try:
         for _ in range(AT_ONCE):

@@ -1,4 +1,7 @@
-"""The private tagged fields of the control plane; see `wire/private_tags.py`."""
+"""The tagged fields that Barnabas adds to controller requests and to metadata records.
+
+`wire/private_tags.py` explains such private tags.
+"""
 
 from __future__ import annotations
 
@@ -8,25 +11,35 @@ from barnabas.wire.message import Message
 from barnabas.wire.private_tags import encode_tag, find_tag
 
 FORCE: Final = 16_100
-"""UnregisterBrokerRequest, empty: also a broker that runs or holds replicas."""
+"""In UnregisterBrokerRequest, without a payload: unregister the broker even if it is running or
+holds replicas.
+"""
 UNCLEAN_EPOCH: Final = 16_101
-"""PartitionRecord, int32: the leader epoch of the latest unclean election."""
+"""In PartitionRecord, as an int32: the leader epoch of the latest unclean election."""
 LOG_ENDS: Final = 16_102
-"""BrokerHeartbeatRequest: where the broker's logs of leaderless partitions end."""
+"""In BrokerHeartbeatRequest: where the broker's logs of leaderless partitions end."""
 SEEN_METADATA: Final = 16_103
-"""BrokerRegistrationRequest: the ids and epochs that the broker saw before metadata was restored."""
+"""In BrokerRegistrationRequest: the producer id and leader epoch that the broker had seen before
+the metadata was restored.
+"""
 LEASE: Final = 16_104
-"""BrokerHeartbeatResponse: how long the broker will not be fenced for silence."""
+"""In BrokerHeartbeatResponse: for how long the broker will not be fenced for silence."""
 REMOVED_TOPICS: Final = 16_105
-"""NoOpRecord in a snapshot: the ids of the latest deleted topics, oldest first."""
+"""In a NoOpRecord of a snapshot: the ids of the most recently deleted topics, oldest first."""
 TIER_EPOCHS: Final = 16_106
-"""As `SEEN_METADATA`, for tiered partitions only. Release 0.2 would take that tag for a restore."""
+"""Like `SEEN_METADATA`, but for tiered partitions only. It is a separate tag because release 0.2
+would take `SEEN_METADATA` as proof of a restore.
+"""
 PUT_BACK: Final = 16_107
-"""BrokerRegistrationRequest, a `PutBack`: the broker's files may be an old copy."""
+"""In BrokerRegistrationRequest: an encoded `PutBack`, which says that the broker's files may be an
+old copy.
+"""
 HANDOVER: Final = 16_120
-"""BrokerHeartbeatResponse, empty: some of the broker's partitions are about to get another leader.
+"""Coordinates a planned change of leaders.
 
-BrokerHeartbeatRequest, one byte: whether the last response had the tag.
+In BrokerHeartbeatResponse, without a payload, it says that some of the broker's partitions are
+about to get another leader. In BrokerHeartbeatRequest, one byte says whether the last response had
+the tag.
 """
 
 

@@ -14,10 +14,11 @@ from barnabas.wire.message import Message
 
 
 class TransactionBuffer:
-    """Holds back the records of an open transaction.
+    """Holds back the records of an open transaction until it ends.
 
-    `start_offset` is the offset of the open BeginTransactionRecord, -1 when none is open. While
-    one is open no snapshot may be taken: the image lacks records below its own offset.
+    `start_offset` is the offset of the open BeginTransactionRecord, or -1 if there is none. No
+    snapshot may be taken while a transaction is open, because the image then lacks records below
+    its own offset.
     """
 
     __slots__ = ("_held", "name", "start_offset")
@@ -33,9 +34,9 @@ class TransactionBuffer:
         return self.start_offset >= 0
 
     def feed(self, records: Iterable[Message], base_offset: int) -> list[Message]:
-        """Take the records of one batch; returns those that may be applied now, in order.
+        """Take the records of one batch, and return those that may be applied now, in order.
 
-        Raises MetadataError on a Begin inside a transaction, or an End or Abort outside of one.
+        Raises MetadataError for a Begin inside a transaction, or an End or Abort outside one.
         """
         ready: list[Message] = []
         for offset, record in enumerate(records, base_offset):

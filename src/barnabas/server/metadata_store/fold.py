@@ -1,12 +1,30 @@
-"""`MetadataFold`: from a log of batches to published images, and from decisions to batches.
+"""`MetadataFold`: replays batches into published images, and turns decisions into batches.
 
-It does not know where batches are kept or how they are committed; a store tells it what was
-appended, truncated and committed, and when this node leads.
+An image is the cluster's metadata at one offset, and is built by replaying ("folding") the log's
+records. The fold does not know where batches are kept or how they are committed. Its store
+reports what was appended, truncated and committed, and when this node leads.
 
-The *committed* image is what the node sees. The active controller also has a *pending* image with
-everything it appended, and decides on that, so that commands do not wait for each other's commit.
-Both are folds over the very bytes of the log. The pending image dies with the leadership: what was
-appended under it is then replayed like another node's batches, if it is committed at all.
+There are two images:
+
+- The *committed* image is what the node sees. Each change of it is *published*, which means passed
+  to the subscribed callbacks.
+- The *pending* image exists only on the active controller, and includes everything that it has
+  appended. Decisions are made on it, so that one need not wait for the commit of the one before. A
+  caller gets its response only after the commit.
+
+Both are built from the encoded bytes of the log, so they cannot differ from another node's replay.
+Batches that are not in the committed image yet wait in the *tail*.
+
+| state     | fields                         | entered when                                         |
+|-----------|--------------------------------|------------------------------------------------------|
+| following | `_leading_epoch` is -1         | the node starts, or the store calls `step_down`      |
+| leading   | `_leading_epoch`, not `active` | the store calls `lead`                               |
+| active    | `active`                       | the leader has applied every batch in its log        |
+| closed    | `_closed`                      | the store calls `close`                              |
+
+A new leader decides nothing before it is active, because its image could still lack changes of the
+former leader. When it steps down, the pending image is discarded. Any of its batches that are
+committed later are replayed like those of another node.
 """
 
 from __future__ import annotations
@@ -40,9 +58,13 @@ from barnabas.wire.message import Message
 T = TypeVar("T")
 
 STEPS_PER_TURN = 32
-"""Replay steps per turn of the event loop: 500 records, a few milliseconds."""
+"""The most replay steps in one iteration of the event loop: about 500 records, or a few
+milliseconds.
+"""
 PACED_ATTEMPTS = 2
-"""After this many retries caused by urgent decisions, a large one runs without pausing."""
+"""How often a large decision is computed with pauses. An urgent decision can invalidate it during a
+pause, so the last attempt runs without pauses and cannot be starved.
+"""
 
 
 class FoldOwner(Protocol):
@@ -52,16 +74,19 @@ class FoldOwner(Protocol):
         """Append a batch of this leader. Raises KafkaError to refuse it."""
 
     def applied(self, image: MetadataImage, nbytes: int, *, whole: bool) -> None:
-        """`nbytes` more are in the committed `image`. `whole`: no metadata transaction is open."""
+        """Called when `nbytes` more of batches have been applied to the committed `image`.
+
+        `whole` is true if no metadata transaction is open, so that `image` may be snapshotted.
+        """
 
     def activated(self) -> None:
-        """This leader has become the active controller."""
+        """Called when this leader has become the active controller."""
 
     def admit(self, old: MetadataImage, new: MetadataImage, /) -> None:
-        """See `MetadataStore.admit`."""
+        """Check a change from image `old` to `new`. Raises KafkaError to refuse it."""
 
     def fail(self, error: BaseException) -> None:
-        """A committed batch cannot be replayed."""
+        """Called when a committed batch cannot be replayed. The store must stop."""
 
 
 class Activation(NamedTuple):
@@ -72,7 +97,11 @@ class Activation(NamedTuple):
 
 
 class _Batch:
-    """A batch that is not in the committed image yet. The leader knows its `image` and `delta`."""
+    """A batch that is not in the committed image yet.
+
+    For a batch that this controller made, `image` and `delta` hold its result, so it need not be
+    replayed. `done` is resolved when it is applied.
+    """
 
     __slots__ = ("data", "delta", "done", "header", "image")
 
@@ -91,7 +120,11 @@ class _Batch:
 
 
 class MetadataFold:
-    """See the module. `image` is the published image; nothing is published before `publish_at`."""
+    """Keeps the committed and the pending image of one store.
+
+    `image` is the published image. It stays empty until replay reaches the offset given to
+    `publish_at`. The module's docstring has the states of this class.
+    """
 
     def __init__(self, owner: FoldOwner, activation: Activation, clock: Clock) -> None:
         self.image = MetadataImage.empty()
@@ -114,7 +147,7 @@ class MetadataFold:
     # Calls from the store
 
     def load(self, image: MetadataImage) -> None:
-        """A snapshot replaces everything appended so far."""
+        """Replace everything appended so far by the image of a snapshot."""
         self._applying = None
         self._tail.clear()
         self._transaction = TransactionBuffer()
@@ -123,29 +156,32 @@ class MetadataFold:
         self._publish(None)
 
     def appended(self, batch: Buffer, header: BatchHeader) -> None:
-        """The next batch of the log, unless the fold made it itself."""
+        """Add the log's next batch to the tail. Not for batches that the fold made itself."""
         self._tail.append(_Batch(batch, header))
 
     def truncated(self, end_offset: int) -> None:
-        """Uncommitted batches from `end_offset` on are gone."""
+        """Drop the uncommitted batches from `end_offset` on, which the log has removed."""
         while self._tail and self._tail[-1].header.next_offset > end_offset:
             self._tail.pop()
 
     def publish_at(self, offset: int) -> None:
-        """A leader's high watermark. The first image is published once it reaches that far, as one
-        delta from the empty image, so that no publisher acts on a state that is long gone."""
+        """Hold back the first image until it reaches `offset`, which is a leader's high watermark.
+
+        That image is then published as one delta from the empty image, so that no publisher acts on
+        outdated state during the replay. Only the first call counts.
+        """
         if self._publish_at < 0:
             self._publish_at = offset
 
     def committed(self, offset: int) -> None:
-        """Everything below `offset` is committed."""
+        """Apply and publish the batches below `offset`, which are committed."""
         self._committed = max(self._committed, offset)
         if self._applying is None and self._closed is None:
             self._applying = self._apply()
             self._continue(self._applying)
 
     def lead(self, epoch: int) -> None:
-        """This node leads `epoch`. It is active once all appended so far is committed."""
+        """Start leading `epoch`. This node becomes active once all appended batches are applied."""
         self._leading_epoch = epoch
 
     def step_down(self) -> None:
@@ -164,7 +200,7 @@ class MetadataFold:
     # Calls from the node
 
     async def caught_up(self) -> None:
-        """Return once the first image is published. Raises what `close` was given."""
+        """Wait until the first image is published. After `close`, raises the error given to it."""
         await self._published.wait()
         if self._closed is not None:
             raise self._closed
@@ -172,7 +208,7 @@ class MetadataFold:
     async def submit(
         self, decide: Callable[[MetadataImage], Deciding[T]], pace: Pace | None, *, urgent: bool
     ) -> T:
-        """See `MetadataStore.submit`."""
+        """Make and append a decision, and wait for its commit. See `MetadataStore.submit`."""
         if urgent:
             response = finish(self._decide(decide))
         else:
@@ -184,11 +220,14 @@ class MetadataFold:
         return response
 
     def append_now(self, decision: Decision[None]) -> None:
-        """Append a decision without waiting for its commit. Raises as `submit`."""
+        """Append a decision without waiting for its commit. Raises the same errors as `submit`."""
         finish(self._decide(lambda _: decision))
 
     async def settled(self) -> None:
-        """Return once all that this leader has appended is committed. Raises as `submit`."""
+        """Wait until all batches that this leader has appended are committed and applied.
+
+        Raises KafkaError NOT_CONTROLLER if it steps down first, or the error given to `close`.
+        """
         if not self._tail or not self.active:
             return
         last = self._tail[-1]
@@ -209,6 +248,10 @@ class MetadataFold:
         return finish(self._decide(decide))
 
     def _decide(self, decide: Callable[[MetadataImage], Deciding[T]]) -> Steps[T]:
+        """Make a decision on the pending image and append its batches.
+
+        Raises `_Overtaken`, and appends nothing, if the pending image changed during a pause.
+        """
         self._check_active()
         base = self._pending
         made = decide(base)
@@ -250,7 +293,8 @@ class MetadataFold:
         return batches
 
     def _append_own(self, batch: _Batch, data: bytearray) -> None:
-        # In the tail first: a batch that changes the voters may commit earlier ones at once.
+        # Add the batch to the tail before the append. A batch that changes the voters can commit
+        # earlier batches during that call.
         self._tail.append(batch)
         try:
             self._owner.append_own(data, batch.header)
@@ -274,6 +318,7 @@ class MetadataFold:
     # Applying
 
     def _continue(self, steps: Steps[None]) -> None:
+        """Run some steps of `_apply`, and schedule the rest for the event loop's next iteration."""
         try:
             for _ in range(STEPS_PER_TURN):
                 if self._applying is not steps:
@@ -308,7 +353,7 @@ class MetadataFold:
         return bool(self._tail) and self._tail[0].header.next_offset <= self._committed
 
     def _replay(self) -> Steps[None]:
-        """Fold the batches that are committed by now into one delta."""
+        """Replay all batches that are committed so far into one delta, and publish it."""
         delta, nbytes, end = MetadataDelta(self._applied), 0, self._committed
         while True:
             batch = self._tail[0]
@@ -388,7 +433,7 @@ def _not_controller() -> KafkaError:
 
 
 def storage_error(error: BaseException) -> Exception:
-    """What callers of a store get when `error` has ended it."""
+    """The exception to raise to a store's callers after `error` has stopped the store."""
     if isinstance(error, KafkaError):
         return error
     failure = StorageError(f"the metadata log failed: {error}")

@@ -1,4 +1,8 @@
-"""The delta between two images, for publishers when a snapshot or a long replay skips batches."""
+"""Computes the delta between two images by comparing them.
+
+Publishers expect a delta with every new image. Replay normally produces it, but not when a snapshot
+is loaded or when the first image is published after a long replay.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ V = TypeVar("V")
 
 
 def difference(old: MetadataImage, new: MetadataImage) -> MetadataDelta:
-    """The delta on `old` that gives `new`."""
+    """The delta that turns `old` into `new`."""
     delta = MetadataDelta(old)
     if old.features != new.features:
         delta.features = FeaturesDelta(old.features)

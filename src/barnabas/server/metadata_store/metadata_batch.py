@@ -1,4 +1,8 @@
-"""From the records of a decision to one batch and the image behind it, step by step."""
+"""Encodes the records of a decision as one batch, and computes the image that results.
+
+The work is a generator that pauses (see `metadata.steps`), so a large decision need not block the
+event loop.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +35,9 @@ def prepare_batch(
     epoch: int,
     now_ms: int,
 ) -> Steps[tuple[bytearray, MetadataImage, MetadataDelta]]:
-    """The batch that begins at `offset`, and what it makes of `image`.
+    """Build a batch that begins at `offset`. Returns it with the new image and the delta to that.
 
-    Raises KafkaError POLICY_VIOLATION when it is too large.
+    Raises KafkaError POLICY_VIOLATION if the batch would be too large.
     """
     version = image.features.metadata_version
     if version is None:
@@ -49,7 +53,8 @@ def prepare_batch(
     delta, payload = MetadataDelta(image), bytearray()
     for at in range(0, len(values), STEP):
         some = values[at : at + STEP]
-        # What is applied is what was encoded, so that memory cannot differ from a replay.
+        # Apply the records as decoded from their bytes, so that this image cannot differ from one
+        # that is replayed from the log.
         delta.replay_all(transaction.feed(map(decode_record, some), offset + at))
         for number, value in enumerate(some, at):
             payload += encode_record(number, 0, None, value, ())

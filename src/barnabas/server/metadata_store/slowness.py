@@ -1,8 +1,9 @@
-"""`Slowness`: how much longer a node waits for its peers while its own machine is slow.
+"""`Slowness`: lengthens a node's timeouts for its peers while its own machine is slow.
 
-A silent peer is dead or slow, and a timeout cannot tell which. But nodes that share a busy machine are
-slow together. So a node that has itself been delayed lately gives its peers that much more time. Without
-such delays the timeouts are as configured. A refused connection proves a death, and never waits for this.
+A silent peer is either dead or slow, and a timeout cannot distinguish the two. But nodes that share
+a busy machine are slow together. So a node that has recently been delayed itself adds extra time,
+the *grace*, to its timeouts. Without such delays the timeouts are as configured. A refused
+connection proves that a peer is dead, and is acted on without any grace.
 """
 
 from __future__ import annotations
@@ -13,22 +14,22 @@ from typing import Final
 
 from barnabas.ports import Clock, Timer
 
-#: A delay counts for this long.
+#: How long a delay keeps adding to the grace.
 WINDOW_MS: Final = 10_000
-#: What a healthy machine delays a timer by at most,
+#: The most that a timer is late on a healthy machine. Only lag beyond this counts as a delay.
 USUAL_LAG_MS: Final = 50
-#: and what a healthy disk takes for a sync.
+#: The longest that a sync takes on a healthy disk. Only time beyond this counts as a delay.
 USUAL_SYNC_MS: Final = 250
-#: A peer with more work than this node is delayed for longer.
+#: A delay adds this multiple of itself to the grace, because a busier peer is delayed for longer.
 FACTOR: Final = 3
-#: One pause, however long, says little about the next seconds.
+#: The most grace that one delay adds. One long pause says little about the next seconds.
 MAX_SINGLE_MS: Final = 2_500
-#: With it the short session of 2 s becomes Kafka's 9 s.
+#: The most grace in total. It turns the short broker session of 2 s into Kafka's 9 s.
 MAX_GRACE_MS: Final = 7_000
 
 
 class Slowness:
-    """The delays of the last `WINDOW_MS`. Used on the event loop."""
+    """Computes the grace from this node's delays in the last `WINDOW_MS`. Use it on the event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -36,21 +37,21 @@ class Slowness:
         self._delays: deque[tuple[int, int]] = deque()
 
     def note(self, excess_ms: int) -> None:
-        """Something has just taken this much longer than it does on a healthy machine."""
+        """Record that something has just taken `excess_ms` longer than on a healthy machine."""
         if excess_ms > 0:
             self._forget_old()
             self._delays.append((self._clock.monotonic_ms(), _grace_for(excess_ms)))
 
     @property
     def grace_ms(self) -> int:
-        """What to add to a timeout now."""
+        """The milliseconds to add to a timeout now."""
         if not self._delays:
             return 0
         self._forget_old()
         return min(sum(grace for _, grace in self._delays), MAX_GRACE_MS)
 
     def timeout(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
-        """Like `Clock.call_later`, but later by the grace that applies when the time is up."""
+        """Call `callback` after `delay_ms`, plus the grace that applies when that time is up."""
         return _Timeout(self._clock, self, delay_ms, callback)
 
     def _forget_old(self) -> None:
@@ -64,7 +65,11 @@ def _grace_for(excess_ms: int) -> int:
 
 
 class _Timeout:
-    """The grace counts from when this timer runs, so that a process that wakes first reads its sockets."""
+    """A timer that, when it expires, restarts itself for any grace that it has not yet waited.
+
+    The grace counts from the time at which the timer actually fires. A process that wakes from a
+    pause can therefore read its sockets before it declares a peer dead.
+    """
 
     def __init__(
         self, clock: Clock, slowness: Slowness, delay_ms: int, callback: Callable[[], None]
@@ -83,7 +88,7 @@ class _Timeout:
         self._timer = self._clock.call_later(delay_ms, self._expired)
 
     def _expired(self) -> None:
-        # The delay that has made this timer late may not have been noted yet.
+        # Count this timer's own lateness too, because its cause may not have been recorded yet.
         own_ms = _grace_for(self._clock.monotonic_ms() - self._due_ms - USUAL_LAG_MS)
         more_ms = max(self._slowness.grace_ms, own_ms) - self._granted_ms
         if more_ms > 0:

@@ -1,7 +1,11 @@
-"""`MetadataStore`: what a node needs from the place that keeps the cluster's metadata.
+"""`MetadataStore`: the interface between a node and the storage of the cluster's metadata.
 
-KRaft (`metadata_log.MetadataLog`) is one store. Nothing here mentions voters, votes or a local log,
-so that another store can implement the same interface. All methods run on the event loop.
+`kraft.metadata_log.MetadataLog` and `zookeeper.store.ZooKeeperStore` implement it. It does not
+expose votes or a local log, so the rest of the node works the same on both. All methods run on the
+event loop.
+
+An *image* is the metadata at one offset of the log. A store *publishes* each committed image by
+calling the subscribed `Publisher` callbacks.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from barnabas.server.metadata_store.raft.types import NO_NODE, Endpoint
 T = TypeVar("T")
 
 Publisher: TypeAlias = Callable[[MetadataImage, MetadataImage, MetadataDelta], None]
-"""Gets the old image, the new one, and the delta between them. It must not raise."""
+"""A callback that gets the old image, the new one and their delta. It must not raise."""
 
 
 class ActiveController(NamedTuple):
@@ -33,19 +37,18 @@ class ActiveController(NamedTuple):
 
 
 class MetadataStore(Protocol):
-    """The committed metadata on every node, and the way to change it on the active controller."""
+    """Provides the committed metadata on every node, and changes it on the active controller."""
 
     admit: Callable[[MetadataImage, MetadataImage], None]
-    """Sees the image before and after a decision, and may refuse it with a KafkaError."""
+    """A hook that gets the images before and after a decision, and may raise KafkaError."""
 
     @property
     def image(self) -> MetadataImage:
-        """The committed image, as published. It is empty until the first contact with a
-        controller."""
+        """The latest published image. It is empty until the first contact with a controller."""
 
     @property
     def controller(self) -> ActiveController:
-        """Where requests for the controller go. It names this node only while `active`."""
+        """The controller to send requests to. It is this node only while `active` is true."""
 
     @property
     def active(self) -> bool:
@@ -53,44 +56,48 @@ class MetadataStore(Protocol):
 
     @property
     def high_watermark(self) -> int:
-        """The end of what this node knows to be committed."""
+        """The end offset of the records that this node knows to be committed."""
 
     @property
     def end_offset(self) -> int:
-        """The end of what this node has, committed or not."""
+        """The end offset of the records that this node has, committed or not."""
 
     @property
     def leader_id(self) -> int:
-        """The elected controller, which may not be active yet; -1 when none is known."""
+        """The id of the elected controller, which may not be active yet; -1 if none is known."""
 
     @property
     def leader_epoch(self) -> int:
-        """The epoch of that election."""
+        """The epoch of the latest election that this node knows of."""
 
     @property
     def state(self) -> str:
-        """This node's role in the store, in a word."""
+        """The name of this node's role in the store, such as "leader" or "follower"."""
 
     @property
     def kraft_version(self) -> int:
         """The finalised kraft.version; 0 where there is no quorum."""
 
     def certain_lead_ms(self) -> int | None:
-        """While `active`: for how long no other controller will be elected. None: for ever."""
+        """For how many milliseconds no other controller can be elected; None if none ever can.
+
+        This is meaningful only while `active` is true.
+        """
 
     def certain_session_ms(self) -> int | None:
-        """For how long this broker's session with ZooKeeper will last. None: it needs none."""
+        """For how many milliseconds this broker's ZooKeeper session is sure to last; None on KRaft."""
 
     def contradicts(self, offset: int, epoch: int) -> bool:
-        """Whether the record at `offset` is known to be of another epoch."""
+        """Whether the record at `offset` is known to belong to an epoch other than `epoch`."""
 
     def held_at_start(self, offset: int, epoch: int) -> bool:
-        """Whether this node is a voter, and had that record on its own disk when it started."""
+        """Whether this node is a voter, and started with a record of `epoch` at `offset`."""
 
     def subscribe(self, publisher: Publisher) -> None:
-        """Publish each committed change, in order, before the request that caused it is answered.
+        """Call `publisher` for each committed change, in order.
 
-        One delta may cover many batches, or the difference to a snapshot.
+        The call comes before the response to the request that caused the change. One delta may
+        cover many batches, or the jump to a snapshot.
         """
 
     def on_controller_change(self, callback: Callable[[ActiveController], None]) -> None:
@@ -100,15 +107,16 @@ class MetadataStore(Protocol):
         """Set the advertised endpoints of this node's controller listeners, once they are open."""
 
     async def start(self) -> None:
-        """Open the store and begin to follow it. Never waits for another node.
+        """Open the store and start following its log. This never waits for another node.
 
         A node that is the only possible controller is active, and caught up, when this returns.
         """
 
     async def caught_up(self) -> None:
-        """Return once `image` holds all that was committed at some moment after `start`.
+        """Wait until `image` has everything that was committed at some time after `start`.
 
-        Waits for as long as there is no controller. Raises StorageError if the store stops or fails.
+        The wait lasts for as long as there is no controller. Raises StorageError if the store stops
+        or fails.
         """
 
     async def submit(
@@ -118,23 +126,30 @@ class MetadataStore(Protocol):
         *,
         urgent: bool = False,
     ) -> T:
-        """Decide on everything appended so far; return when the result is committed and published.
+        """Make a decision, append its records, and return its response once they are published.
 
-        A large change is worked out at `pace`. An `urgent` decision (a heartbeat, AlterPartition,
-        fencing) does not wait for it; the large one is then decided again, so `decide` may run more
-        than once. Raises what `decide` raises, StorageError, and KafkaError NOT_CONTROLLER when this
-        node is not active or is deposed before the commit (the change may still take effect).
+        `decide` gets an image with everything appended so far, committed or not. A large decision
+        is computed in steps, which `pace` spreads over time. An `urgent` decision (a heartbeat,
+        AlterPartition or fencing) does not wait for a large one. The large one is then made again
+        on the new image, so `decide` may run more than once.
+
+        Raises whatever `decide` raises, and StorageError. Raises KafkaError NOT_CONTROLLER if this
+        node is not active, or is deposed before the commit. In the second case the change may still
+        take effect.
         """
 
     async def resign(self) -> None:
-        """Hand over before a clean stop, and never become active again.
+        """Give up the controller's role before a clean stop, and never become active again.
 
-        Returns when another controller is known or after a bounded wait. The store keeps following.
-        It does nothing on the only possible controller.
+        Returns when another controller is known, or after a limited wait. The store keeps following
+        the log. On the only possible controller this does nothing.
         """
 
     async def stop(self) -> None:
-        """Stop following and make everything durable. Harmless before `start` and after a failure."""
+        """Stop following the log, and make everything durable.
+
+        This is safe to call before `start` and after a failure.
+        """
 
     def fail(self, error: BaseException) -> None:
         """Stop accepting changes, because the node's metadata directory failed."""

@@ -21,7 +21,7 @@ MAX_ACLS: Final = 200_000
 def create_acls(
     image: MetadataImage, acls: Sequence[Acl], new_uuid: Callable[[], bytes]
 ) -> Steps[Decision[None]]:
-    """Store valid entries, skipping existing ones. Raises `KafkaError`."""
+    """Store ACLs that are already validated, skipping those that exist. Raises `KafkaError`."""
     there = set(image.acls.acls.values())
     records = []
     for at, acl in enumerate(acls, 1):
@@ -41,7 +41,10 @@ def create_acls(
 def delete_acls(
     image: MetadataImage, filters: Sequence[AclFilter]
 ) -> Steps[Decision[list[list[Acl]]]]:
-    """Remove what the filters match; the reply lists that for each. Raises `KafkaError`."""
+    """Remove the ACLs that the filters match. Raises `KafkaError`.
+
+    The response lists the removed ACLs for each filter.
+    """
     matched: list[list[Acl]] = []
     gone: dict[bytes, None] = {}
     listed = 0

@@ -1,4 +1,4 @@
-"""Partitions with their replicas: chosen by hand or by placement."""
+"""Builds new partitions, on replicas that the user assigned or that `placement` chose."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 
 def new_partition(cluster: ClusterImage, replicas: Sequence[int]) -> Partition | None:
-    """A partition led by its first active replica; None when no replica is active."""
+    """Build a partition that its first active replica leads; None if no replica is active."""
     isr = tuple(replica for replica in replicas if cluster.active(replica))
     if not isr:
         return None
@@ -41,9 +41,10 @@ def new_partition(cluster: ClusterImage, replicas: Sequence[int]) -> Partition |
 def manual_partition(
     cluster: ClusterImage, number: int, replicas: Sequence[int], replication_factor: int | None
 ) -> Partition:
-    """A partition as the user assigned it. `replication_factor`: that of the partitions before.
+    """Build a partition on the replicas that the user assigned.
 
-    Raises KafkaError INVALID_REPLICA_ASSIGNMENT.
+    `replication_factor` is that of the topic's earlier partitions, which this one must match, or
+    None for the first. Raises KafkaError INVALID_REPLICA_ASSIGNMENT.
     """
     check_replicas(cluster, number, replicas)
     if replication_factor is not None and len(replicas) != replication_factor:
@@ -60,7 +61,7 @@ def manual_partition(
 
 
 def check_replicas(cluster: ClusterImage, number: int, replicas: Sequence[int]) -> None:
-    """Raises KafkaError INVALID_REPLICA_ASSIGNMENT unless these are different registered brokers."""
+    """Raise KafkaError INVALID_REPLICA_ASSIGNMENT unless these are distinct, registered brokers."""
     if not replicas:
         raise _invalid_assignment(f"partition {number} has no replicas")
     for broker in sorted(set(replicas)):
@@ -73,7 +74,7 @@ def check_replicas(cluster: ClusterImage, number: int, replicas: Sequence[int]) 
 def placed_partitions(
     image: MetadataImage, settings: ControllerSettings, count: int, replication_factor: int
 ) -> Iterator[Partition]:
-    """`count` partitions on usable brokers. Raises KafkaError INVALID_REPLICATION_FACTOR."""
+    """Place `count` partitions on usable brokers. Raises KafkaError INVALID_REPLICATION_FACTOR."""
     brokers = [each for each in usable_brokers(image.cluster) if not is_cordoned(image, each.id)]
     for replicas in place(brokers, count, replication_factor, settings.random_below):
         partition = new_partition(image.cluster, replicas)

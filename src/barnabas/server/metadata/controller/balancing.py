@@ -17,15 +17,16 @@ from barnabas.server.metadata.steps import Steps
 from barnabas.wire.message import Message
 
 MAX_ELECTIONS = 1_000
-"""Elections in one decision, as in Kafka."""
+"""The most elections in one decision, as in Kafka."""
 
 
 def elect_preferred(
     image: MetadataImage, settings: ControllerSettings, unreachable: Collection[int] = ()
 ) -> Steps[Decision[bool]]:
-    """Move leadership back to first replicas that are in sync and not `unreachable`.
+    """Move each partition's leadership back to its first replica, if that is in sync.
 
-    The reply is whether more elections may be due.
+    Brokers in `unreachable` are skipped. The response is True if `MAX_ELECTIONS` was reached, so
+    that more elections may be due.
     """
 
     def wanted(_topic: Topic, partition: Partition) -> bool:
@@ -36,9 +37,9 @@ def elect_preferred(
 
 
 def elect_unclean(image: MetadataImage, settings: ControllerSettings) -> Steps[Decision[bool]]:
-    """Elect any live replica where there is no leader and the topic allows it.
+    """Hold an unclean election for each leaderless partition whose topic allows one.
 
-    The reply is whether more elections may be due.
+    The response is True if `MAX_ELECTIONS` was reached, so that more elections may be due.
     """
 
     def wanted(topic: Topic, partition: Partition) -> bool:

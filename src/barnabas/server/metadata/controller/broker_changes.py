@@ -1,4 +1,9 @@
-"""Partition changes when a broker joins, leaves, fails or loses a directory."""
+"""Updates partitions when a broker is fenced, returns, restarts, leaves or loses a directory.
+
+Each function returns the records for the affected partitions, with the change of the broker's
+registration if there is one. `partition_change` has the rules for the new leaders, and explains the
+ISR, the eligible leader replicas (ELR) and the last known ELR.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +37,9 @@ def fence_broker(
     *,
     allow_unclean: bool = True,
 ) -> list[Message]:
-    """The broker leaves every ISR and loses its leaderships.
+    """Fence a broker, which removes it from its ISRs and moves its leaderships.
 
-    Without `allow_unclean` no topic gets an unclean election, whatever it is configured to.
+    If `allow_unclean` is false, there is no unclean election even for a topic that allows one.
     """
     broker = image.cluster.brokers[broker_id]
     records: list[Message] = [
@@ -55,7 +60,7 @@ def fence_broker(
 def unfence_broker(
     image: MetadataImage, settings: ControllerSettings, broker_id: int
 ) -> list[Message]:
-    """The broker may lead again; partitions without a leader get one where it is eligible."""
+    """Unfence a broker, and hold an election for each leaderless partition, which it may now win."""
     broker = image.cluster.brokers[broker_id]
     change = BrokerRegistrationChangeRecord(
         broker_id=broker_id, broker_epoch=broker.epoch, fenced=UNFENCE
@@ -69,7 +74,10 @@ def unfence_broker(
 def enter_controlled_shutdown(
     image: MetadataImage, settings: ControllerSettings, broker_id: int
 ) -> list[Message]:
-    """The broker stays up to hand over: it leaves ISRs and leaderships, and may not return."""
+    """Begin a controlled shutdown: move the broker's leaderships and remove it from its ISRs.
+
+    The broker keeps running meanwhile, but may not lead or join an ISR again.
+    """
     broker = image.cluster.brokers[broker_id]
     records: list[Message] = []
     if not broker.in_controlled_shutdown:
@@ -91,17 +99,20 @@ def replace_incarnation(
     clean: bool,
     directories: Collection[bytes] = (),
 ) -> list[Message]:
-    """A broker comes back as a new process.
+    """Update the partitions of a broker that has registered as a new process.
 
-    After an unclean shutdown it may have lost what it had acknowledged, so that with KIP-966 it
-    is neither in sync nor an eligible leader any more. Where logs are compared, that holds after a
-    clean shutdown too: a copy of the disk has the same marker. `directories` are those that it has now.
+    The broker leaves its ISRs. After an unclean shutdown it may have lost records that it had
+    acknowledged, so it is not an eligible leader either (KIP-966). For partitions whose logs are
+    compared (see `log_comparison`), the same holds after a `clean` shutdown, because an old copy of
+    the disk has the same marker of a clean shutdown. `directories` are the ones that the new
+    process has.
     """
     if not image.features.elr_enabled:
         return [*_leave_isrs(image, settings, broker_id)]
 
     def trusted(partition: Partition) -> bool:
-        # An only replica has nothing to be compared with.
+        # Where logs are compared, only a sole replica is trusted: it has no other to be compared
+        # with.
         return len(partition.replicas) == 1 if reports_log_ends(image, partition) else clean
 
     updates = [
@@ -128,9 +139,13 @@ def _pass_over_emptied_leader(
     lost: Collection[bytes],
     changes: dict[tuple[bytes, int], PartitionChangeRecord],
 ) -> None:
-    """A last known leader whose disk is gone must not lead again: the others would truncate to its
-    empty log. They take its place in the last known ELR. If that is one replica, it leads; among
-    several an unclean election chooses. Where logs are compared, its report shows the loss."""
+    """Keep a last known leader from being elected again after it has lost the partition's disk.
+
+    The other replicas would truncate to its empty log. So they replace it in the last known ELR. If
+    there is only one other replica, that one can lead. Among several, an unclean election has to
+    choose. Partitions whose logs are compared are skipped, because the broker's report shows the
+    loss.
+    """
     for topic in image.topics.by_id.values():
         for index, partition in topic.partitions.items():
             if partition.directory(broker_id) not in lost or len(partition.replicas) == 1:
@@ -161,7 +176,10 @@ def unregister_broker(
 def directories_offline(
     image: MetadataImage, settings: ControllerSettings, broker_id: int, offline: list[bytes]
 ) -> list[Message]:
-    """Replicas in failed directories leave their ISRs; the registration keeps what is left."""
+    """Remove the replicas in failed directories from their ISRs.
+
+    The broker's registration is updated to list only the remaining directories.
+    """
     broker = image.cluster.brokers[broker_id]
     failed = [directory for directory in broker.directories if directory in offline]
     if not failed:
@@ -195,10 +213,11 @@ def partition_updates(
     unclean_shutdown: int = NO_LEADER,
     allow_unclean: bool = True,
 ) -> Iterator[PartitionChangeRecord]:
-    """New leaders and ISRs of the selected partitions, on the image as it is.
+    """Yield the records that give the `selected` partitions their new leaders and ISRs.
 
-    `removed` counts as gone although the image still shows it, `added` as alive, and
-    `unclean_shutdown` as gone without a right to be an eligible leader.
+    The image does not show the broker's change yet, so it is passed as a broker id. `removed`
+    counts as dead, and `added` as alive. `unclean_shutdown` counts as dead, and is not an eligible
+    leader either.
     """
     for topic in image.topics.by_id.values():
         chosen = [(n, p) for n, p in topic.partitions.items() if selected(p)]

@@ -31,10 +31,10 @@ NONE: Final = KafkaError(ErrorCode.NONE)
 def alter_client_quotas(
     image: MetadataImage, request: AlterClientQuotasRequest
 ) -> Decision[AlterClientQuotasResponse]:
-    """Set and remove quotas; each entity succeeds or fails independently, all in one batch.
+    """Set and remove quotas in one batch. Each entity succeeds or fails independently.
 
-    An entity that is named twice is answered once, with an error; the first change of it counts.
-    Raises KafkaError POLICY_VIOLATION when the request is too large as a whole.
+    An entity that is named twice gets one result, which is an error, but its first change still
+    applies. Raises KafkaError POLICY_VIOLATION if the whole request is too large.
     """
     records: list[ClientQuotaRecord] = []
     results: dict[QuotaEntity, KafkaError] = {}
@@ -46,7 +46,8 @@ def alter_client_quotas(
             records += _changes(image.client_quotas.entities.get(entity, {}), entity, entry.ops)
             results[entity] = NONE
         except KafkaError as error:
-            results[entity] = error.with_traceback(None)  # else it holds this frame
+            # Drop the traceback, which would keep this frame alive.
+            results[entity] = error.with_traceback(None)
     check_record_count(records)
     response = AlterClientQuotasResponse(
         entries=[
@@ -64,7 +65,7 @@ def entity_of(entry: EntryData | Result) -> QuotaEntity:
 
 
 def refuse(request: AlterClientQuotasRequest, error: KafkaError) -> AlterClientQuotasResponse:
-    """The answer when the request fails as a whole."""
+    """Build the response for a request that fails as a whole."""
     return AlterClientQuotasResponse(
         entries=[
             Result(
@@ -103,7 +104,7 @@ def _changes(
 
 
 def _check_entity(entity: QuotaEntity) -> Mapping[str, float | None]:
-    """The keys that an entity may have."""
+    """Validate an entity, and return the quota keys that it may have, with their maximum values."""
     names = dict(entity)
     if not names:
         raise _invalid("The entity is empty.")

@@ -20,7 +20,7 @@ MAX_VALUE_LENGTH = 32_767
 
 
 class Operation(IntEnum):
-    """AlterConfigOp.OpType."""
+    """How an incremental change alters a config. The numbers are Kafka's AlterConfigOp.OpType."""
 
     SET = 0
     DELETE = 1
@@ -37,9 +37,10 @@ class ConfigChange(NamedTuple):
 
 
 class ConfigEditor:
-    """Turns changes to one resource into records. `existing` is false for a topic being created.
+    """Validates changes to the configs of one resource, and turns them into records.
 
-    `forwarded`: a broker passed the request on after checks that only it can make.
+    `existing` is false for a topic that is being created. `forwarded` is true if a broker passed
+    the request on, after the checks that only a broker can make.
     """
 
     __slots__ = ("current", "existing", "forwarded", "image", "resource", "settings")
@@ -61,12 +62,15 @@ class ConfigEditor:
         self.current = image.configs.of(*resource)
 
     def incremental(self, changes: Sequence[ConfigChange]) -> list[Message]:
-        """Records of an incremental change. Raises KafkaError; then nothing of it applies."""
+        """The records of an incremental change. Raises KafkaError, and then none of it applies."""
         targets = {change.name: self._target(change) for change in changes}
         return self._records(targets, implicit={})
 
     def replace(self, values: Mapping[str, str | None]) -> list[Message]:
-        """Records of a legacy change: configs not in `values` are deleted. Raises KafkaError."""
+        """The records of a legacy AlterConfigs, which deletes the configs that are not in `values`.
+
+        Raises KafkaError.
+        """
         gone: dict[str, str | None] = dict.fromkeys(
             name for name in self.current if name not in values
         )
@@ -99,8 +103,8 @@ class ConfigEditor:
         self, targets: dict[str, str | None], implicit: dict[str, str | None]
     ) -> list[Message]:
         resource_type, resource_name = self.resource
-        # Unchanged values of brokers are written again: they make the broker reload the files they
-        # name, such as a key store (KAFKA-14136).
+        # A broker's values are written even if they are unchanged, as in Kafka. That makes the
+        # broker reload the files that they name, such as a key store.
         explicit = {
             name: value
             for name, value in targets.items()
@@ -116,7 +120,8 @@ class ConfigEditor:
         if self.image.features.elr_enabled and (
             MIN_INSYNC_REPLICAS in explicit or MIN_INSYNC_REPLICAS in implicit
         ):
-            # Eligibility depends on min.insync.replicas, so clear the ELR (KIP-966).
+            # Which replicas are eligible leaders depends on min.insync.replicas, so those lists are
+            # cleared when it changes (KIP-966).
             topic = resource_name if resource_type == TOPIC else ""
             records.append(ClearElrRecord(topic_name=topic))
         return records
@@ -127,7 +132,8 @@ class ConfigEditor:
             name: value for name, value in {**self.current, **changes}.items() if value is not None
         }
         schema, is_broker = self.settings.schema, self.resource[0] == BROKER
-        if is_broker:  # as a broker does before it passes the change on
+        # Validate a broker's configs first, as a broker does before it forwards the change.
+        if is_broker:
             schema.validate(*self.resource, result, self.current)
         for name, value in changes.items():
             self._check_refused(name, value)
@@ -170,7 +176,8 @@ class ConfigEditor:
             )
         if self.forwarded or value is None or not value.strip():
             return
-        # The controller knows directory ids, not paths, so by itself it can only uncordon.
+        # The controller knows directories by id and not by path, so without a broker's check it can
+        # only uncordon them.
         current = [p.strip() for p in self.current.get(CORDONED_LOG_DIRS, "").split(",")]
         if any(path.strip() not in current for path in value.split(",")):
             raise KafkaError(

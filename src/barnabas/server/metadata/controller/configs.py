@@ -39,10 +39,10 @@ def incremental_alter_configs(
     *,
     forwarded: bool = True,
 ) -> Decision[incremental_alter_configs_response.IncrementalAlterConfigsResponse]:
-    """Change single keys; each resource succeeds or fails as a whole.
+    """Change individual configs. Each resource succeeds or fails as a whole.
 
-    BROKER_LOGGER resources are local to a node: remove them from the request first. Raises
-    KafkaError POLICY_VIOLATION when the request is too large as a whole.
+    The caller must first remove BROKER_LOGGER resources from the request, because they are local to
+    a node. Raises KafkaError POLICY_VIOLATION if the whole request is too large.
     """
 
     def records(resource: incremental_alter_configs_request.AlterConfigsResource) -> list[Message]:
@@ -111,7 +111,7 @@ def alter_configs(
 def _each(
     resources: Sequence[Resource], records_of: Callable[[Resource], list[Message]]
 ) -> tuple[list[Message], list[KafkaError]]:
-    """Records of the resources that can be changed, and an error (NONE if fine) for each."""
+    """Collect the records of all valid resources, and an error for each resource (NONE if valid)."""
     keys = sorted((r.resource_type, r.resource_name) for r in resources)
     repeated = {key for key, group in groupby(keys) if len(list(group)) > 1}
     accepted: list[Message] = []
@@ -129,7 +129,8 @@ def _each(
             check_request(resource)
             accepted += records_of(resource)
         except KafkaError as error:
-            errors.append(error.with_traceback(None))  # else it holds this frame
+            # Drop the traceback, which would keep this frame alive.
+            errors.append(error.with_traceback(None))
         else:
             errors.append(KafkaError(ErrorCode.NONE))
     check_record_count(accepted)
@@ -137,7 +138,7 @@ def _each(
 
 
 class Request(Protocol):
-    """The changes to one resource."""
+    """One resource's entry in an AlterConfigs or IncrementalAlterConfigs request."""
 
     configs: list[Any]
 

@@ -27,12 +27,14 @@ UNCLEAN_LEADER_ELECTION = "unclean.leader.election.enable"
 
 
 class Decision(NamedTuple, Generic[T_co]):
-    """Records to append (none: nothing to wait for), and the reply.
+    """The result of a controller decision: the records to append, and the response to send.
 
-    `atomic`: all in one batch. Otherwise in order, in batches of at most MAX_RECORDS_PER_BATCH:
-    fencing or registering a broker writes records for all its partitions, and a partial write is
-    completed the next time it registers or is fenced. `control`: the quorum's control records, in a
-    separate batch before the records.
+    If `atomic` is true, the records go into one batch. Otherwise they are appended in order, in
+    batches of at most MAX_RECORDS_PER_BATCH, and a failover may leave only some of them in the log.
+    Fencing or registering a broker works that way, because it writes a record for each of the
+    broker's partitions. The next fencing or registration completes a partial write.
+
+    `control` holds the quorum's control records, which go into a separate batch before the others.
     """
 
     records: Sequence[Message]
@@ -42,20 +44,21 @@ class Decision(NamedTuple, Generic[T_co]):
 
 
 Deciding: TypeAlias = Decision[T_co] | Steps[Decision[T_co]]
-"""A decision, or the steps to one that may take long."""
+"""A decision, or a generator that computes a slow one in steps (see `steps`)."""
 
 Charge: TypeAlias = Callable[[int], None]
-"""Counts partitions that are created or deleted against the client's quota. Raises KafkaError
-THROTTLING_QUOTA_EXCEEDED to refuse the change."""
+"""A callback that charges a number of created or deleted partitions to the client's quota. It
+raises KafkaError THROTTLING_QUOTA_EXCEEDED to refuse the change.
+"""
 
 
 def free(partitions: int) -> None:
-    """No quota."""
+    """The `Charge` for a caller without a quota. It accepts every change."""
     del partitions
 
 
 class ConfigSchema(Protocol):
-    """What the controller asks of the config definitions. Resource types are Kafka's numbers."""
+    """The controller's interface to the config definitions. Resource types are Kafka's numbers."""
 
     def validate(
         self, resource_type: int, resource_name: str, new: Mapping[str, str], old: Mapping[str, str]
@@ -69,7 +72,7 @@ class ConfigSchema(Protocol):
         """The value without any dynamic config: server.properties, else Kafka's default."""
 
     def built_in(self, resource_type: int, name: str) -> str | None:
-        """Kafka's default, whatever server.properties says: what APPEND and SUBTRACT begin with."""
+        """Kafka's default, ignoring server.properties. APPEND and SUBTRACT start from this value."""
 
     def topic_entries(
         self,
@@ -77,13 +80,13 @@ class ConfigSchema(Protocol):
         node: Mapping[str, str],
         cluster: Mapping[str, str],
     ) -> list[CreatableTopicConfigs]:
-        """Effective configs of a topic, sorted by name (the CreateTopics reply)."""
+        """A topic's effective configs, sorted by name, for the CreateTopics response."""
 
 
 class ControllerSettings(NamedTuple):
     """The active controller's own configuration and its sources of randomness.
 
-    `random_below(n)` gives a uniform integer in [0, n); `new_uuid()` 16 random bytes.
+    `random_below(n)` returns a uniform integer in [0, n). `new_uuid()` returns 16 random bytes.
     """
 
     node_id: int
@@ -100,7 +103,11 @@ class ControllerSettings(NamedTuple):
 def topic_value(
     image: MetadataImage, settings: ControllerSettings, topic: str, name: str
 ) -> str | None:
-    """A topic's effective config: topic, this node, the cluster's default, then static."""
+    """The effective value of a topic's config.
+
+    The first of these applies: the topic's own value, this node's dynamic value, the cluster's
+    dynamic default, and the static configuration.
+    """
     for resource_type, resource in ((TOPIC, topic), (BROKER, str(settings.node_id)), (BROKER, "")):
         value = image.configs.of(resource_type, resource).get(name)
         if value is not None:

@@ -26,11 +26,13 @@ from barnabas.wire.messages.elect_leaders_response import (
 )
 
 LongestLog = Callable[[MetadataImage, bytes, int], Choice]
-"""Compares the logs of a partition, given by topic id and index."""
+"""A callback that chooses a leader by comparing the logs of a partition (see `log_comparison`). It
+gets the image, the topic id and the partition's index.
+"""
 
 
 class ElectionType(IntEnum):
-    """Kafka's numbers."""
+    """The kind of election that a request asks for, with Kafka's numbers."""
 
     PREFERRED = 0
     UNCLEAN = 1
@@ -42,7 +44,7 @@ def elect_leaders(
     request: ElectLeadersRequest,
     longest: LongestLog | None = None,
 ) -> Decision[ElectLeadersResponse]:
-    """`elect_leaders_in_steps` without a pause."""
+    """Run `elect_leaders_in_steps` without pausing."""
     return finish(elect_leaders_in_steps(image, settings, request, longest))
 
 
@@ -52,12 +54,11 @@ def elect_leaders_in_steps(
     request: ElectLeadersRequest,
     longest: LongestLog | None = None,
 ) -> Steps[Decision[ElectLeadersResponse]]:
-    """Elect leaders of the partitions asked for, or of all (null); each succeeds or fails
-    independently.
+    """Hold elections for the requested partitions. Each succeeds or fails independently.
 
-    Of all, those whose leader is already the wanted one are not listed. Raises KafkaError:
-    INVALID_REQUEST for an unknown kind of election, POLICY_VIOLATION when the request needs too
-    many records.
+    A null list means all partitions. The response then leaves out those that need no election.
+    Raises KafkaError INVALID_REQUEST for an unknown kind of election, and POLICY_VIOLATION if the
+    request needs too many records.
     """
     response = ElectLeadersResponse()
     wanted = request.topic_partitions
@@ -86,7 +87,7 @@ def elect_leaders_in_steps(
 
 
 class _Elections:
-    """One request's elections; `records` grows with each that changes something."""
+    """Holds the elections of one request, and collects their changes in `records`."""
 
     def __init__(
         self,
@@ -103,7 +104,7 @@ class _Elections:
         self._min_isr: dict[bytes, int] = {}
 
     def hold_named(self, name: str, number: int) -> PartitionResult:
-        """The election of a partition that may not exist."""
+        """Hold the election of a partition given by topic name, or report that it is unknown."""
         topic = self._image.topics.by_name.get(name)
         partition = None if topic is None else topic.partitions.get(number)
         if topic is None or partition is None:
@@ -114,7 +115,7 @@ class _Elections:
         return self.hold(topic, number, partition)
 
     def hold(self, topic: Topic, number: int, partition: Partition) -> PartitionResult:
-        """The election of one partition."""
+        """Hold the election of one partition, and return its entry for the response."""
         preferred = self._kind is ElectionType.PREFERRED
         wanted = partition.replicas[0] if preferred else partition.leader
         if wanted != NO_LEADER and partition.leader == wanted:

@@ -1,4 +1,7 @@
-"""UpdateFeatures (KIP-584, KIP-778): new finalised levels, all of a request's or none."""
+"""UpdateFeatures (KIP-584, KIP-778): finalises new feature levels.
+
+Either all updates of a request apply, or none.
+"""
 
 from __future__ import annotations
 
@@ -36,14 +39,21 @@ UNSAFE_DOWNGRADE = 3
 
 
 class Quorum(NamedTuple):
-    """kraft.version as appended, and the record that names the voters from level 1 on."""
+    """The state of the Raft quorum that an upgrade of kraft.version needs.
+
+    `kraft_version` is the latest appended level. `voters` is the record that an upgrade to 1
+    writes.
+    """
 
     kraft_version: int
     voters: VotersRecord
 
 
 class FeatureUpdate(NamedTuple):
-    """What is wanted of one feature; `kind` is one of the three constants, or unknown."""
+    """The requested level of one feature.
+
+    `kind` is UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, or an unknown number from the request.
+    """
 
     name: str
     level: int
@@ -56,10 +66,10 @@ def update_features(
     quorum: Quorum,
     request: UpdateFeaturesRequest,
 ) -> Decision[None]:
-    """Set levels. Raises KafkaError INVALID_UPDATE_VERSION that names the first feature at fault.
+    """Set feature levels. Raises KafkaError INVALID_UPDATE_VERSION, naming the first bad update.
 
-    If a feature is named twice, the last update counts. kraft.version lives in control records:
-    raising it writes those, and a NoOpRecord beside them.
+    If a feature is named twice, the last update counts. kraft.version is stored in control records,
+    so an upgrade of it writes those, followed by a NoOpRecord.
     """
     updates = {
         u.feature: FeatureUpdate(u.feature, u.max_version_level, u.upgrade_type)
@@ -99,7 +109,7 @@ def _current_levels(image: MetadataImage, quorum: Quorum) -> dict[str, int]:
 def _check(
     image: MetadataImage, settings: ControllerSettings, update: FeatureUpdate, current: int
 ) -> None:
-    """Checks for every feature: all nodes support the level, and the direction matches the kind."""
+    """Check that all nodes support the level, and that its direction matches the update's kind."""
     if update.kind not in (UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE):
         raise _refused(update, f"upgrade type {update.kind} is unknown")
     if update.level < 0:
@@ -128,7 +138,7 @@ def _nodes(
 
 
 def _check_metadata_version(current: int, update: FeatureUpdate) -> None:
-    """A downgrade may not lose what is in the log, not even when asked to (KAFKA-13896)."""
+    """Refuse a downgrade that could lose metadata, even an explicitly unsafe one, as Kafka does."""
     if update.level < current and metadata_changed(update.level, current):
         raise _refused(update, f"a downgrade from {current} could lose metadata")
 
@@ -155,7 +165,10 @@ def _kraft_version_records(
 
 
 def _one_min_isr(image: MetadataImage, settings: ControllerSettings) -> Iterator[ConfigRecord]:
-    """Eligible leaders need one min.insync.replicas for the whole cluster (KIP-966)."""
+    """Yield records that set min.insync.replicas for the cluster, and unset it for each broker.
+
+    Eligible leader replicas need all brokers to agree on that value (KIP-966).
+    """
     if MIN_INSYNC_REPLICAS not in image.configs.of(BROKER, ""):
         value = settings.schema.default(TOPIC, MIN_INSYNC_REPLICAS)
         yield ConfigRecord(

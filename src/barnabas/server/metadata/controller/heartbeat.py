@@ -1,4 +1,21 @@
-"""Broker heartbeats: unfencing, fencing, controlled shutdown, failed directories (KIP-631)."""
+"""Handles broker heartbeats: unfencing, fencing, shutdown and failed directories (KIP-631).
+
+A heartbeat says which state the broker wants, and how far it has applied the metadata. The
+controller then moves it:
+
+| from                | to                  | when the broker                                     |
+|---------------------|---------------------|-----------------------------------------------------|
+| FENCED              | UNFENCED            | wants to serve, and has applied its registration    |
+| FENCED              | SHUTDOWN_NOW        | wants to shut down                                  |
+| UNFENCED            | FENCED              | wants to be fenced                                  |
+| UNFENCED            | CONTROLLED_SHUTDOWN | wants to shut down, and leads a partition           |
+| UNFENCED            | SHUTDOWN_NOW        | wants to shut down, and leads none or wants a fence |
+| CONTROLLED_SHUTDOWN | SHUTDOWN_NOW        | leads none, and all active brokers know that        |
+
+A broker registers as FENCED, so that it cannot lead on outdated metadata. The first three states
+are stored in its registration. SHUTDOWN_NOW is only a response, and the broker is stored as fenced.
+A broker whose heartbeats stop is fenced by `registration.fence_stale`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +55,7 @@ SHUTDOWN_NOW = BrokerControlState.SHUTDOWN_NOW
 
 
 def check_broker_epoch(image: MetadataImage, broker_id: int, epoch: int) -> BrokerRegistration:
-    """The registration. Raises KafkaError STALE_BROKER_EPOCH when it is not this process's."""
+    """Return a broker's registration. Raises KafkaError STALE_BROKER_EPOCH unless it has `epoch`."""
     broker = image.cluster.brokers.get(broker_id)
     if broker is None:
         raise KafkaError(ErrorCode.STALE_BROKER_EPOCH, f"Broker {broker_id} is not registered.")
@@ -59,7 +76,8 @@ def heartbeat(
 ) -> Decision[BrokerHeartbeatResponse]:
     """Renew the broker's session, and move it to its next state.
 
-    Raises KafkaError STALE_BROKER_EPOCH. `sessions` is touched at once; it is not in the log.
+    `sessions` is updated immediately, because it is not part of the log. Raises KafkaError
+    STALE_BROKER_EPOCH.
     """
     broker = check_broker_epoch(image, request.broker_id, request.broker_epoch)
     current = control_state(broker)
@@ -100,7 +118,7 @@ def next_state(
     broker: BrokerRegistration,
     request: BrokerHeartbeatRequest,
 ) -> BrokerControlState:
-    """The state that a heartbeat requests, as far as it is allowed."""
+    """The broker's state after this heartbeat. The module's docstring has the transitions."""
     current = control_state(broker)
     if current is FENCED:
         if request.want_shut_down:
@@ -115,14 +133,14 @@ def next_state(
         return CONTROLLED_SHUTDOWN if leads_anything(image, broker.id) else SHUTDOWN_NOW
     if leads_anything(image, broker.id):
         return CONTROLLED_SHUTDOWN
-    # The other brokers must see its leaderships move before it stops.
+    # The broker may stop only when all active brokers have seen its leaderships move.
     if sessions.shutdown_at(broker.id) <= sessions.lowest_active_offset(image):
         return SHUTDOWN_NOW
     return CONTROLLED_SHUTDOWN
 
 
 def _cordoned(broker: BrokerRegistration, cordoned: list[bytes] | None) -> list[Message]:
-    # Null until the broker has caught up with the metadata.
+    # A broker sends null until it has caught up with the metadata.
     if cordoned is None:
         return []
     stored = broker.cordoned_directories

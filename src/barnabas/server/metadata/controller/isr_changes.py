@@ -1,4 +1,10 @@
-"""AlterPartition (KIP-497, KIP-704, KIP-903): a leader shrinks or expands its ISR."""
+"""AlterPartition (KIP-497, KIP-704, KIP-903): a partition's leader shrinks or expands its ISR.
+
+The controller elects leaders from the ISR, so it must not accept an outdated one. A proposal must
+come from the current leader, and must be based on the current leader epoch and partition epoch.
+Each member must be an active broker. If the proposal names a member's broker epoch, that must be
+current too, because a broker that has restarted since may have lost records.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +24,12 @@ ANY_EPOCH = -1
 def alter_partition(
     image: MetadataImage, settings: ControllerSettings, request: requests.AlterPartitionRequest
 ) -> Decision[responses.AlterPartitionResponse]:
-    """Apply each proposed ISR that rests on the partition's current state.
+    """Apply each proposed ISR that is based on its partition's current state.
 
-    Raises KafkaError STALE_BROKER_EPOCH. Per partition: UNKNOWN_TOPIC_ID,
+    Raises KafkaError STALE_BROKER_EPOCH. A single partition can get UNKNOWN_TOPIC_ID,
     UNKNOWN_TOPIC_OR_PARTITION, NOT_CONTROLLER, FENCED_LEADER_EPOCH, INVALID_REQUEST,
-    INVALID_UPDATE_VERSION, INELIGIBLE_REPLICA, NEW_LEADER_ELECTED (the change was applied).
+    INVALID_UPDATE_VERSION or INELIGIBLE_REPLICA. NEW_LEADER_ELECTED means that the change was
+    applied and moved the leadership.
     """
     check_broker_epoch(image, request.broker_id, request.broker_epoch)
     changes = _Changes(image, settings, request.broker_id)
@@ -91,7 +98,8 @@ class _Changes:
             proposal.leader_epoch > partition.leader_epoch
             or proposal.partition_epoch > partition.partition_epoch
         ):
-            return ErrorCode.NOT_CONTROLLER  # the sender knows a newer controller
+            # The sender has seen a newer state than this node, so a newer controller exists.
+            return ErrorCode.NOT_CONTROLLER
         if proposal.leader_epoch < partition.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if partition.leader != self._sender:
@@ -108,6 +116,10 @@ class _Changes:
 
 
 def _well_formed(partition: Partition, recovery_state: int, isr: list[int]) -> bool:
+    """Whether a proposed ISR consists of distinct replicas and includes the leader.
+
+    A leader that is still recovering from an unclean election must be alone in its ISR.
+    """
     members = set(isr)
     if len(members) < len(isr) or not members <= set(partition.replicas):
         return False

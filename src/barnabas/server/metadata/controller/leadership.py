@@ -1,4 +1,4 @@
-"""Leader eligibility, and the `PartitionChange` that every decision starts from."""
+"""Sets up a `PartitionChange` from the image: which brokers may lead, and the topic's configs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from barnabas.server.metadata.image.partition import NO_LEADER
 
 
 def effective_min_isr(image: MetadataImage, settings: ControllerSettings, topic: Topic) -> int:
-    """min.insync.replicas, but no more than there are replicas of partition 0."""
+    """A topic's min.insync.replicas, capped at the number of replicas of its partition 0."""
     first = topic.partitions.get(0)
     replicas = len(first.replicas) if first is not None else 1
     return min(int(topic_value(image, settings, topic.name, MIN_INSYNC_REPLICAS) or 1), replicas)
@@ -41,10 +41,10 @@ def begin_change(
     added: int = NO_LEADER,
     gone: Sequence[int] = (),
 ) -> PartitionChange:
-    """A change whose targets are the state as it is.
+    """Start a change of `partition`, whose targets are initially its current state.
 
-    `added` counts as alive although the image does not show it yet, `gone` as dead although it
-    still shows them.
+    The broker `added` counts as alive, and those in `gone` count as dead, whatever the image says.
+    This is for a decision that changes a broker and its partitions together.
     """
     return PartitionChange(
         partition,
@@ -61,6 +61,7 @@ def begin_change(
 def _acceptable(
     image: MetadataImage, partition: Partition, added: int, gone: Sequence[int], broker_id: int
 ) -> bool:
+    """Whether a broker's replica is online: the broker is active, and its directory has not failed."""
     if broker_id in gone:
         return False
     broker = image.cluster.brokers.get(broker_id)

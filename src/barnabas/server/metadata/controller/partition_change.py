@@ -1,6 +1,40 @@
-"""How one partition changes: leader election, ISR, eligible leaders (KIP-966), reassignment.
+"""The rules for changing one partition: its leader, ISR, eligible replicas and assignment.
 
-A `PartitionChange` is filled with targets and built into at most one PartitionChangeRecord.
+A caller sets the targets of a `PartitionChange`, such as an ISR without a fenced broker. `build`
+then works out the consequences, and returns at most one PartitionChangeRecord.
+
+The aim is that a new leader has every committed record. The metadata keeps three lists for that:
+
+- The *ISR* (in-sync replicas). A record is committed only when all of them have it.
+- The *ELR* (eligible leader replicas, KIP-966). The high watermark stands still while the ISR is
+  smaller than min.insync.replicas. A replica whose departure leaves the ISR that small therefore
+  still has every committed record, and moves to the ELR. It is dropped from the ELR after an
+  unclean shutdown, which may have lost records. The ELR is emptied when the ISR is large enough
+  again, because commits then resume.
+- The *last known ELR*. It remembers the last leader of a partition that has none. Where logs are
+  compared (see `log_comparison`), it also has the replicas that only a restart keeps out of the
+  ELR.
+
+Only a replica that is online can lead. The first of these that exists is elected:
+
+| candidate                                             | condition                 | clean?  |
+|-------------------------------------------------------|---------------------------|---------|
+| the first replica, if it is safe                      | a PREFERRED election      | yes     |
+| the current leader, if it is safe                     |                           | yes     |
+| the first safe replica in the assignment              |                           | yes     |
+| the replica that `log_comparison` chose, or else none | the logs are compared     | depends |
+| the last known leader                                 | the ISR and ELR are empty | no      |
+| any replica, those of the last known ELR first        | an UNCLEAN election       | no      |
+
+A replica is *safe* if it is in the ISR, or if the ISR is empty and it is in the ELR. If there is no
+candidate, the partition has no leader: it stays unavailable so as not to lose data.
+
+An unclean election may lose committed records. Its winner becomes the only member of the ISR, the
+ELR is cleared, and the partition is marked RECOVERING until the leader reports that it has
+recovered (KIP-704).
+
+If the ELR feature is off, an empty ISR is never written. Its last member stays listed while it is
+down, and leads again when it returns.
 """
 
 from __future__ import annotations
@@ -21,21 +55,26 @@ from barnabas.server.metadata.record_types import PartitionChangeRecord
 
 
 class Election(Enum):
-    """Who may become leader."""
+    """The kind of a leader election, which determines the candidates and their order."""
 
     PREFERRED = "preferred"
-    """The first replica if it can; else as ONLINE."""
+    """Elect the first replica if it is safe and online. Otherwise continue as for ONLINE."""
     ONLINE = "online"
-    """The current leader if it can stay, else the first candidate."""
+    """Keep the leader if it is safe and online, or else elect the first replica that is."""
     UNCLEAN = "unclean"
-    """As ONLINE, and as a last resort any live replica: acknowledged data may be lost."""
+    """Like ONLINE, but elect any online replica as a last resort. Acknowledged data may be lost."""
 
 
 class PartitionChange:
-    """Targets for one partition. `acceptable(broker_id)` says whether a broker's replica is online.
+    """A planned change of one partition. Set its targets, and then call `build` once.
 
-    `min_isr` is the effective one: min(min.insync.replicas, number of replicas). Where logs are
-    `compared` (see `log_comparison`), a replica outside the ISR and the ELR leads only if `chosen`.
+    The targets are `isr`, `replicas`, `adding`, `removing`, `directories` and `recovery_state`, and
+    start as the partition's current values. `unclean_shutdown` lists brokers that must not enter or
+    stay in the ELR.
+
+    `acceptable(broker_id)` says whether a broker's replica is online. `min_isr` is
+    min.insync.replicas, capped at the number of replicas. If the logs are `compared` (see
+    `log_comparison`), a replica outside the ISR and the ELR can lead only if `chosen` names it.
     """
 
     __slots__ = (
@@ -97,11 +136,13 @@ class PartitionChange:
         if record.leader == NO_LEADER_CHANGE and not set(self.partition.replicas) <= set(
             self.replicas
         ):
-            # A replica leaves: setting the leader, even to itself, bumps the leader epoch.
+            # A replica is being removed, which needs a new leader epoch. Setting the leader, even
+            # to the same broker, bumps that epoch.
             record.leader = self.partition.leader
         self._record_elr(record)
         if (
             record.isr is None
+            # Without an ELR, the ISR keeps its last member, so that a safe leader is on record.
             and (self.isr or self.elr_enabled)
             and tuple(self.isr) != self.partition.isr
         ):
@@ -114,9 +155,13 @@ class PartitionChange:
         return None if _is_no_op(record) else record
 
     def elect(self) -> tuple[int, bool]:
-        """The new leader (-1: none) and whether electing it is unclean."""
+        """Choose the leader. Returns its id (-1 for none), and whether the election is unclean.
+
+        The module's docstring has the order of the candidates.
+        """
         if self.compared and self.partition.leader == NO_LEADER and not self.elr_enabled:
-            # Without an ELR, the last member of the ISR stays in it even when it restarts.
+            # Without an ELR, the ISR's last member stays in it even after a restart. Being in the
+            # ISR then proves nothing, so only the comparison of logs may elect.
             return self.chosen.leader, self.chosen.unclean
         if self.election is Election.PREFERRED and self._can_lead(self.replicas[0]):
             return self.replicas[0], False
@@ -130,18 +175,21 @@ class PartitionChange:
         if self._last_known_leader_can_lead():
             return self.partition.last_known_elr[0], True
         if self.election is Election.UNCLEAN:
-            # Several last known replicas are those that did not lose their disk.
+            # The last known ELR goes first. If the last leader has lost its disk, it lists the
+            # replicas that have not.
             for replica in (*self.partition.last_known_elr, *self.replicas):
                 if replica in self.replicas and self.acceptable(replica):
                     return replica, True
         return NO_LEADER, False
 
     def _can_lead(self, replica: int) -> bool:
+        """Whether a replica is online, and is known to have every committed record."""
         eligible = replica in self.isr or (not self.isr and replica in self.elr)
         return eligible and self.acceptable(replica)
 
     def _last_known_leader_can_lead(self) -> bool:
-        # With several entries they are former eligible leaders, not the last leader.
+        # Only a single entry is the last leader. Several entries are former eligible replicas, and
+        # nothing shows which of them has the most records.
         return (
             self.elr_enabled
             and not self.elr
@@ -151,12 +199,15 @@ class PartitionChange:
         )
 
     def _elect(self, record: PartitionChangeRecord) -> None:
+        """Put the election's result into `record`, and adjust the ISR and the ELR to a new leader."""
         leader, unclean = self.elect()
         if leader == self.partition.leader:
             return
         if leader == self.chosen.leader != NO_LEADER:
+            # The comparison of logs chose this leader, and the others must catch up with it.
             self.isr, self.elr = [leader], []
         elif leader in self.elr:
+            # The leader comes from the ELR, and starts a new ISR.
             self.isr = [leader]
             self.elr = [replica for replica in self.elr if replica != leader]
         record.leader = leader
@@ -167,37 +218,43 @@ class PartitionChange:
                 record.leader_recovery_state = RECOVERING
 
     def _complete_reassignment(self) -> None:
+        """Finish a reassignment in progress, if all the replicas that it adds are in sync."""
         if not self.removing and not self.adding:
             return
         isr = [replica for replica in self.isr if replica not in self.removing]
         replicas = [replica for replica in self.replicas if replica not in self.removing]
         if not isr or not replicas or any(replica not in isr for replica in self.adding):
             return
-        # A net shrink waits until every remaining replica is in sync (KAFKA rule of 4.3).
+        # A reassignment that lowers the number of replicas also waits until every remaining replica
+        # is in sync, as in Kafka 4.3.
         if len(self.adding) < len(self.removing) and any(r not in isr for r in replicas):
             return
         self.isr, self.replicas = isr, replicas
         self.removing, self.adding = [], []
 
     def _retarget_elr(self) -> None:
+        """Compute the new ELR: empty if the ISR is large enough, and else the ISR's former members."""
         if not self.elr_enabled:
             return
         if len(self.isr) >= self.min_isr:
             self.elr = []
             return
         former = [*self.elr, *(r for r in self.partition.isr if r not in self.elr)]
-        # A replica that a reassignment removes is deleted. If it were added again, it would be empty.
+        # A replica that a reassignment removes is deleted, so it must leave the ELR. If it were
+        # added again, it would be eligible with an empty log.
         former = [r for r in former if r in self.replicas]
         self.elr = [r for r in former if r not in self.isr and r not in self.unclean_shutdown]
 
     def _record_elr(self, record: PartitionChangeRecord) -> None:
         if record.isr is not None or not self.elr_enabled:
-            # An unclean election clears the ELR.
+            # Only an unclean election has set `record.isr` by this point. It clears the ELR, whose
+            # members are eligible only for the old leader's records.
             self.elr = []
         if tuple(self.elr) != self.partition.elr:
             record.eligible_leader_replicas = list(self.elr)
 
     def _bump_epoch_on_shrink(self, record: PartitionChangeRecord) -> None:
+        """Bump the leader epoch when the ISR shrinks, as metadata.version before 3.6-IV0 requires."""
         if self.metadata_version >= MV_NO_EPOCH_BUMP_ON_SHRINK:
             return
         if record.leader != NO_LEADER_CHANGE or record.isr is None:
@@ -216,8 +273,11 @@ class PartitionChange:
             record.last_known_elr = []
 
     def _record_restarted(self, record: PartitionChangeRecord) -> None:
-        """The last known ELR has the last leader, and the replicas that only a restart keeps out of
-        the ELR."""
+        """Update the last known ELR of a partition whose logs are compared.
+
+        The list has the last leader, and the replicas that only a restart keeps out of the ELR. It
+        is cleared once the ISR is large enough, or the comparison has chosen a leader.
+        """
         before = self.partition
         known = [r for r in before.last_known_elr if r not in self.isr]
         if record.leader == NO_LEADER:

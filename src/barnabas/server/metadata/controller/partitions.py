@@ -1,4 +1,4 @@
-"""CreatePartitions."""
+"""CreatePartitions: adds partitions to existing topics."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def create_partitions(
     *,
     charge: Charge = free,
 ) -> Decision[CreatePartitionsResponse]:
-    """`create_partitions_in_steps` without a pause."""
+    """Run `create_partitions_in_steps` without pausing."""
     return finish(create_partitions_in_steps(image, settings, request, charge=charge))
 
 
@@ -66,7 +66,8 @@ def create_partitions_in_steps(
             added = yield from _add(image, settings, topic, charge)
             records += added
         except KafkaError as refused:
-            error = refused.with_traceback(None)  # else it holds this frame
+            # Drop the traceback, which would keep this frame alive.
+            error = refused.with_traceback(None)
         results.append(_result(topic.name, error))
         check_record_count(records)
     response = CreatePartitionsResponse(results=results)
@@ -92,7 +93,7 @@ def _add(
             "not be an increase.",
         )
     added = request.count - present
-    # Before anything is built: the count comes from the wire.
+    # Check the count before building any partition, because a client may send any number.
     check_new_partitions(added)
     if request.assignments is not None and len(request.assignments) != added:
         raise KafkaError(

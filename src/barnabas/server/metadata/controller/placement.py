@@ -1,8 +1,11 @@
-"""Where the replicas of new partitions go: striped over racks, as Kafka's StripedReplicaPlacer.
+"""Chooses the brokers for new partitions, striped over racks like Kafka's StripedReplicaPlacer.
 
-Rules: the racks are walked in a random starting order and each partition starts one rack further;
-within a rack brokers go round robin, fenced ones only when the unfenced are used up; a leader is
-never fenced; brokers without a rack form one rack.
+- A partition takes its replicas from one rack after another. The first rack is random, and each
+  next partition starts one rack further on.
+- Within a rack, brokers are taken round robin. Fenced brokers are used only when the unfenced ones
+  are used up.
+- The leader is never a fenced broker.
+- Brokers without a rack together form one rack.
 """
 
 from __future__ import annotations
@@ -29,7 +32,10 @@ class UsableBroker(NamedTuple):
 
 
 def usable_brokers(cluster: ClusterImage) -> list[UsableBroker]:
-    """Not in controlled shutdown, and with a directory that is not cordoned (KIP-1066)."""
+    """The brokers that may get new replicas.
+
+    They are not in controlled shutdown, and have a directory that is not cordoned (KIP-1066).
+    """
     return [
         UsableBroker(b.id, b.rack, b.fenced)
         for b in sorted(cluster.brokers.values())
@@ -38,12 +44,15 @@ def usable_brokers(cluster: ClusterImage) -> list[UsableBroker]:
 
 
 def is_cordoned(image: MetadataImage, broker_id: int) -> bool:
-    """Whether the dynamic configs cordon a whole broker. One that is down cannot report that itself."""
+    """Whether the dynamic configs cordon all of a broker's directories.
+
+    The configs are read here because a broker that is down cannot report its cordoned directories.
+    """
     return image.configs.of(BROKER, str(broker_id)).get(CORDONED_LOG_DIRS, "").strip() == "*"
 
 
 def default_directory(cluster: ClusterImage, broker_id: int) -> bytes:
-    """The directory of a new replica: known only when the broker has a single one."""
+    """The directory id for a new replica. It is known only if the broker has a single directory."""
     broker = cluster.brokers.get(broker_id)
     if broker is None:
         return DIRECTORY_UNASSIGNED
@@ -58,9 +67,9 @@ def place(
     replication_factor: int,
     random_below: RandomBelow,
 ) -> Iterator[list[int]]:
-    """Replicas of `partitions` new partitions, the preferred leader first.
+    """Choose the replicas of `partitions` new partitions, each with its preferred leader first.
 
-    Raises KafkaError INVALID_REPLICATION_FACTOR when that many replicas cannot be placed.
+    Raises KafkaError INVALID_REPLICATION_FACTOR if that many replicas cannot be placed.
     """
     racks = _Racks(brokers, random_below)
     if replication_factor <= 0:
@@ -85,7 +94,10 @@ def _has_uncordoned_directory(broker: BrokerRegistration) -> bool:
 
 
 class _Ring:
-    """Brokers handed out round robin; each new epoch starts one further."""
+    """Hands out brokers round robin, each at most once per partition.
+
+    Here an *epoch* is the placement of one partition. Each new epoch starts one broker further on.
+    """
 
     __slots__ = ("_epoch", "_index", "_offset", "brokers")
 
@@ -96,7 +108,7 @@ class _Ring:
         self._epoch = 0
 
     def next(self, epoch: int) -> int | None:
-        """The next broker of this epoch, None when all were given out."""
+        """The next broker for this epoch's partition; None if all have been handed out."""
         if not self.brokers:
             return None
         if epoch != self._epoch:
@@ -131,7 +143,7 @@ class _Racks:
         self._epoch = 0
 
     def next_replicas(self, replication_factor: int) -> list[int]:
-        # After as many assignments as there are unfenced brokers they would repeat: shuffle.
+        # The assignments would start to repeat after one for each unfenced broker, so shuffle then.
         if self._epoch == self.unfenced_count and self.unfenced_count > 1:
             self._shuffle()
             self._epoch = 0
@@ -141,7 +153,7 @@ class _Racks:
         rack = self._offset
         skip = leader_rack
         while len(replicas) < replication_factor:
-            # The leader's rack has already given a replica, so it is passed over once.
+            # The leader's rack already has a replica, so it is skipped once.
             if rack == skip:
                 skip = -1
             else:
@@ -172,7 +184,7 @@ class _Racks:
 
 
 def _shuffle(items: list[T], random_below: RandomBelow) -> None:
-    # Fisher and Yates.
+    # The Fisher-Yates shuffle, with the caller's source of randomness.
     for i in range(len(items) - 1, 0, -1):
         j = random_below(i + 1)
         items[i], items[j] = items[j], items[i]

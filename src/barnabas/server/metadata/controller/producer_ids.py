@@ -1,4 +1,4 @@
-"""Blocks of producer ids (KIP-730)."""
+"""AllocateProducerIds (KIP-730): hands out blocks of producer ids to brokers."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ LAST_ID = (1 << 63) - 1
 def allocate_producer_ids(
     image: MetadataImage, request: AllocateProducerIdsRequest
 ) -> Decision[AllocateProducerIdsResponse]:
-    """The next block for a broker; ids that it does not use are lost.
+    """Give a broker the next block of ids. Ids that it does not use are never handed out again.
 
-    Raises KafkaError: STALE_BROKER_EPOCH, UNKNOWN_SERVER_ERROR when all ids were given out.
+    Raises KafkaError STALE_BROKER_EPOCH, or UNKNOWN_SERVER_ERROR if no ids are left.
     """
     check_broker_epoch(image, request.broker_id, request.broker_epoch)
     first = max(image.producer_ids.next_producer_id, 0)

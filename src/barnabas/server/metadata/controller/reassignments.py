@@ -43,16 +43,16 @@ def alter_reassignments(
     settings: ControllerSettings,
     request: AlterPartitionReassignmentsRequest,
 ) -> Decision[AlterPartitionReassignmentsResponse]:
-    """Begin reassignments, or cancel them (null replicas); each succeeds or fails independently.
+    """Start or cancel reassignments. Each partition succeeds or fails independently.
 
-    A target that needs no replica to catch up is reached at once. Raises KafkaError POLICY_VIOLATION
-    when the request needs too many records.
+    A null list of replicas cancels. A reassignment in which no replica has to catch up completes
+    immediately. Raises KafkaError POLICY_VIOLATION if the request needs too many records.
     """
     response = AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.allow_replication_factor_change
     )
     if not request.topics:
-        # Kafka answers before it looks at anything, with the defaults of the message.
+        # Kafka responds to an empty request with the response's default values.
         response.allow_replication_factor_change = True
         return Decision((), response)
     response.error_message = None
@@ -80,7 +80,7 @@ def alter_reassignments(
 def list_reassignments(
     image: MetadataImage, request: ListPartitionReassignmentsRequest
 ) -> ListPartitionReassignmentsResponse:
-    """The partitions that are being reassigned, among those asked for or among all (null)."""
+    """List the reassignments in progress, of the requested partitions or (if null) of all."""
     found: list[OngoingTopicReassignment] = []
     if request.topics is None:
         for topic in image.topics.by_name.values():
@@ -153,7 +153,7 @@ def _begin(
     adding = sorted(set(target) - set(partition.replicas))
     change = begin_change(image, partition, min_isr=effective_min_isr(image, settings, topic))
     change.replicas = [*target, *removing]
-    # What an earlier reassignment still adds or removes stays unless this one says otherwise.
+    # If this request adds or removes nothing, keep that list from an earlier reassignment.
     change.removing = removing or change.removing
     change.adding = adding or change.adding
     return change.build(topic.id, number)

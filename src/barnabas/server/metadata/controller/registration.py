@@ -45,12 +45,12 @@ def register_broker(
     version: int,
     now_ms: int,
 ) -> Decision[BrokerRegistrationResponse]:
-    """A broker process announces itself.
+    """Register a broker process, and give it a broker epoch.
 
-    The broker epoch is the offset after the image, where the records will be appended. The same
-    incarnation keeps its epoch and state. Raises KafkaError: INCONSISTENT_CLUSTER_ID,
-    DUPLICATE_BROKER_REGISTRATION, BROKER_ID_NOT_REGISTERED, INVALID_REGISTRATION,
-    UNSUPPORTED_VERSION.
+    The epoch is the offset that follows the image, at which the records will be appended. A process
+    that registers again (with the same incarnation id) keeps its epoch and state. Raises KafkaError
+    INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION, BROKER_ID_NOT_REGISTERED,
+    INVALID_REGISTRATION or UNSUPPORTED_VERSION.
     """
     existing = image.cluster.brokers.get(request.broker_id)
     if request.cluster_id != settings.cluster_id:
@@ -81,14 +81,15 @@ def register_broker(
     else:
         record.broker_epoch = image.provenance.offset + 1
         if existing is not None:
-            # Before version 3 a broker could not tell how its former process ended.
+            # Requests before version 3 do not say whether the former process stopped cleanly.
             clean = version >= 3 and existing.epoch == request.previous_broker_epoch
             records += replace_incarnation(
                 image, settings, request.broker_id, clean=clean, directories=request.log_dirs
             )
     records.append(record)
     response = BrokerRegistrationResponse(broker_epoch=record.broker_epoch)
-    # The registration comes last, so that an interrupted clean-up is done again with the next one.
+    # The registration is the last record. If a failover interrupts the partition changes before it,
+    # the broker registers again and they are repeated.
     return Decision(records, response, atomic=False)
 
 
@@ -104,7 +105,7 @@ def unregister(
 
 
 def check_unused(image: MetadataImage, broker_id: int) -> None:
-    """Raises KafkaError INVALID_REQUEST if a registered broker runs or holds replicas."""
+    """Raise KafkaError INVALID_REQUEST if a registered broker is running or holds replicas."""
     broker = image.cluster.brokers.get(broker_id)
     if broker is None:
         return
@@ -124,10 +125,11 @@ def check_unused(image: MetadataImage, broker_id: int) -> None:
 def fence_stale(
     image: MetadataImage, settings: ControllerSettings, sessions: BrokerSessions, now_ms: int
 ) -> Decision[int | None]:
-    """Fence one broker whose session ran out; the reply is its id.
+    """Fence one broker whose session has expired. The response is its id, or None.
 
-    One at a time, so that the next decision sees what the fencing did. To be asked every eighth
-    of the session timeout, and again at once while the reply is not None.
+    Only one is fenced at a time, so that the next decision sees the leaders and ISRs that result.
+    Call this every eighth of the session timeout, and again immediately while the response is not
+    None.
     """
     for broker_id in sessions.expired(now_ms):
         sessions.end(broker_id)
@@ -140,7 +142,7 @@ def fence_stale(
 def register_controller(
     image: MetadataImage, request: ControllerRegistrationRequest
 ) -> Decision[ControllerRegistrationResponse]:
-    """A controller process announces itself. Raises KafkaError UNSUPPORTED_VERSION."""
+    """Register a controller process. Raises KafkaError UNSUPPORTED_VERSION."""
     if image.features.version < MV_CONTROLLER_REGISTRATION:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
@@ -210,7 +212,10 @@ def _invalid(why: str) -> KafkaError:
 
 
 def _check_features(image: MetadataImage, request: BrokerRegistrationRequest) -> None:
-    """Every finalised level must lie in the broker's range; a missing feature has 0 to 0."""
+    """Check that the broker supports every finalised level.
+
+    A feature that the broker does not list counts as supported at level 0 only.
+    """
     ranges = {f.name: (f.min_supported_version, f.max_supported_version) for f in request.features}
     if METADATA_VERSION not in ranges:
         raise _invalid(f"its features lack {METADATA_VERSION}")

@@ -1,4 +1,4 @@
-"""Which log directory of its broker a replica lives in (AssignReplicasToDirs, KIP-858)."""
+"""AssignReplicasToDirs (KIP-858): records which of its broker's log directories holds a replica."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Response = responses.AssignReplicasToDirsResponse
 def assign_replicas(
     image: MetadataImage, settings: ControllerSettings, request: Request
 ) -> Decision[Response]:
-    """Note where a broker has put replicas. One in a directory that has failed leaves the ISR.
+    """Record the directories of a broker's replicas. A replica in a failed one leaves the ISR.
 
-    Raises KafkaError STALE_BROKER_EPOCH, UNSUPPORTED_VERSION. Per partition: UNKNOWN_TOPIC_ID,
-    UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER.
+    Raises KafkaError STALE_BROKER_EPOCH or UNSUPPORTED_VERSION. A single partition can get
+    UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER.
     """
     if image.features.version < MV_DIRECTORY_ASSIGNMENT:
         raise KafkaError(
@@ -45,7 +45,8 @@ def assign_replicas(
             topics.append(responses.TopicData(topic.topic_id, partitions))
         directories.append(responses.DirectoryData(directory.id, topics))
     response = Response(error_code=ErrorCode.NONE, directories=directories)
-    # If only a part reaches the log, the broker resends the assignment at its next start.
+    # The records need not be atomic. If only some reach the log, the broker sends the assignment
+    # again at its next start.
     return Decision(records, response, atomic=False)
 
 

@@ -1,8 +1,16 @@
-"""Resuming from metadata restored from a backup, without reusing an id or an epoch.
+"""Keeps producer ids and leader epochs from being reused after the metadata has been rolled back.
 
-Only the brokers know what was issued after the backup, and some of them may be down, so the
-counters skip far ahead. Producer ids skip to the next *generation*, their upper bits. That also
-shows every later broker that a restore has been accepted.
+Metadata that is restored from a backup has forgotten the ids and epochs that were issued since, but
+clients and logs still use them. Only the brokers know those values, and some of the brokers may be
+down. So the counters skip far ahead. There are three cases:
+
+- A broker has seen newer metadata, and reports its counters (`Floors`): `skip_ahead`. Producer ids
+  skip to the next *generation*, which is their upper bits. That also shows every later broker that
+  the restore has been accepted.
+- A broker's files may be an old copy, so no node may know the counters (`PutBack`): `skip_unknown`.
+- All brokers have restarted, which could hide a rollback: `skip_at_cold_start`.
+
+The *point of departure* is where the restored history leaves the lost one (see `wire/lineage.py`).
 """
 
 from __future__ import annotations
@@ -28,16 +36,19 @@ from barnabas.wire.lineage import (
 )
 from barnabas.wire.message import Message
 
-#: Leader epochs skip this many, for elections that the reporting broker has missed.
+#: How far leader epochs skip beyond the reported one, to cover elections that the reporting broker
+#: missed.
 EPOCH_MARGIN: Final = ROLLBACK_EPOCHS
-#: Producer ids skip at least this many where nothing shows how many were used.
+#: The least that producer ids skip when nothing shows how many were used.
 ID_MARGIN: Final = 1 << 24
-#: Leader epochs skip one for each second that a rollback may have lost, up to this many.
+#: The most that leader epochs skip. They skip one for each second that a rollback may have lost.
 MAX_EPOCH_SKIP: Final = 1 << 22
-#: Far below the end of an int32, so that elections can go on after the skip.
+#: The limit for a reported leader epoch. It is far below the largest int32, so that elections can
+#: continue after the skip.
 MAX_FLOOR_EPOCH: Final = 1 << 30
-#: In place of a producer id: a rollback can be neither shown nor ruled out. Only the epochs of tiered
-#: partitions without a live leader skip, which is harmless if there was none.
+#: A value of `Floors.next_producer_id`, for when a rollback can be neither shown nor ruled out.
+#: Then only the epochs of tiered partitions without a live leader skip, which is harmless if there
+#: was no rollback.
 TIERS_ONLY: Final = -2
 
 _FLOORS: Final = struct.Struct(">qi")
@@ -49,23 +60,26 @@ def is_tiered(image: MetadataImage, topic: str) -> bool:
 
 
 class Floors(NamedTuple):
-    """The next producer id and the highest leader epoch that a broker has seen."""
+    """The next producer id and the highest leader epoch that a broker has seen.
+
+    The controller's counters must be raised above them.
+    """
 
     next_producer_id: int
     leader_epoch: int
 
     @property
     def restored(self) -> bool:
-        """Whether the metadata is known to have gone back."""
+        """Whether the metadata is known to have been rolled back."""
         return self.next_producer_id != TIERS_ONLY
 
     def encode(self) -> bytes:
-        """The payload of a registration's tag."""
+        """Encode this as the payload of a tagged field in a broker's registration request."""
         return _FLOORS.pack(*self)
 
     @classmethod
     def decode(cls, payload: bytes) -> Floors:
-        """Raises KafkaError INVALID_REQUEST."""
+        """Decode the payload of `encode`. Raises KafkaError INVALID_REQUEST if it is out of range."""
         if len(payload) == _FLOORS.size:
             floors = cls(*_FLOORS.unpack(payload))
             if floors.next_producer_id < LAST_ID // 2 and floors.leader_epoch < MAX_FLOOR_EPOCH:
@@ -74,13 +88,16 @@ class Floors(NamedTuple):
 
 
 class PutBack(NamedTuple):
-    """A broker's files may be a copy that is `lost_ms` old. `seen_epoch` is the highest in them."""
+    """A broker's report that its files may be an old copy.
+
+    `lost_ms` is the age of the copy. `seen_epoch` is the highest leader epoch in its files.
+    """
 
     lost_ms: int
     seen_epoch: int
 
     def encode(self) -> bytes:
-        """The payload of a registration's tag."""
+        """Encode this as the payload of a tagged field in a broker's registration request."""
         return max(self.lost_ms, 0).to_bytes(8) + self.seen_epoch.to_bytes(4)
 
     @classmethod
@@ -96,7 +113,10 @@ def _highest_epoch(image: MetadataImage) -> int:
 
 
 def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) -> tuple[int, int]:
-    """`PutBack.seen_epoch`, and an epoch between the old history's and those of `skip_unknown`."""
+    """Return the value for `PutBack.seen_epoch`, and the leader epoch that marks the departure.
+
+    The second lies between the epochs of the old history and the one that `skip_unknown` assigns.
+    """
     highest = _highest_epoch(image)
     seen = highest if former.leader_epoch < 0 else former.leader_epoch
     seen = max(seen, floors.leader_epoch if floors and floors.restored else 0)
@@ -109,15 +129,19 @@ def skip_unknown(
     is_alive: Callable[[int], bool],
     below: Callable[[int], int],
 ) -> Decision[None]:
-    """All nodes may have gone back to copies, while clients keep the ids and epochs that they got since.
+    """Skip producer ids and leader epochs when no node knows how far they had got.
 
-    A running consumer finds the point of departure only if the new leader epoch is above all that it
-    has seen (KIP-320). All partitions get the same one, so that one number marks all points of
-    departure. Both skips differ when the same copies are used again.
+    All nodes may have been restored from copies, while clients keep the ids and epochs that they
+    got since. A running consumer finds the point of departure only if the new leader epoch is above
+    every one that it has seen (KIP-320). All partitions without a live leader get the same epoch,
+    so that one number marks all their points of departure.
+
+    The epoch skip grows with the age of the copy, and the id skip is random. A second restore of
+    the same copies therefore gets different values.
     """
     version, elr = image.features.version, image.features.elr_enabled
     skip = min(first_unused_id(0, 0, put_back.lost_ms, per_second=1), MAX_EPOCH_SKIP)
-    # Each broker asks for this, and their skips must not add up.
+    # Each broker requests this skip. Take the maximum, so that their skips do not add up.
     epoch = max(_highest_epoch(image) + 1, put_back.seen_epoch + skip)
     records: list[Message] = []
     for topic in image.topics.by_id.values():
@@ -130,9 +154,10 @@ def skip_unknown(
 
 
 def skip_at_cold_start(image: MetadataImage, below: Callable[[int], int]) -> ProducerIdsRecord:
-    """Volume snapshots of all nodes look like a restart, so each restart of all skips ids at random.
+    """Skip a random number of producer ids, after all brokers have restarted.
 
-    A new producer with a running one's id would have its batches dropped as repeats.
+    A restore of all nodes from volume snapshots looks just like such a restart. If a new producer
+    then got the id of a running one, its batches would be dropped as duplicates.
     """
     first = max(image.producer_ids.next_producer_id, 0) + BLOCK_SIZE + below(ID_MARGIN)
     return ProducerIdsRecord(-1, -1, first)
@@ -141,10 +166,13 @@ def skip_at_cold_start(image: MetadataImage, below: Callable[[int], int]) -> Pro
 def skip_ahead(
     image: MetadataImage, floors: Floors, is_alive: Callable[[int], bool]
 ) -> Decision[bool]:
-    """Raise producer ids and leader epochs above `floors`; the reply says whether a generation begins.
+    """Raise producer ids and leader epochs above `floors`.
 
-    A restored ISR may name replicas that fell behind later. So unless a partition's leader `is_alive`,
-    the longest log of all its replicas leads next.
+    The response is True if this starts a new generation of producer ids.
+
+    A restored ISR may name replicas that fell behind after the backup. So if a partition's leader
+    is not alive, its ISR is emptied, and the replica with the longest log leads next (see
+    `log_comparison`).
     """
     begins = generation(image.producer_ids.next_producer_id) <= generation(floors.next_producer_id)
     tiers_only = floors.next_producer_id == TIERS_ONLY
@@ -168,6 +196,6 @@ def skip_ahead(
             records.append(after.record(topic.id, index, version, elr))
     if begins:
         first = (generation(floors.next_producer_id) + 1) << GENERATION_BITS
-        # Last, so that an interrupted skip is made again.
+        # This record comes last, so that an interrupted skip is repeated.
         records.append(ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=first))
     return Decision(records, begins, atomic=False)

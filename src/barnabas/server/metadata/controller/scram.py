@@ -37,9 +37,10 @@ Change = ScramCredentialDeletion | ScramCredentialUpsertion
 def alter_scram_credentials(
     image: MetadataImage, request: AlterUserScramCredentialsRequest, reserved: Container[str] = ()
 ) -> Steps[Decision[AlterUserScramCredentialsResponse]]:
-    """Set and remove credentials, one change for each user. Raises `KafkaError`.
+    """Set and remove credentials, with at most one change for each user. Raises `KafkaError`.
 
-    The names of `reserved` get none: a password for one would be a second login of a super user.
+    The users in `reserved` cannot get a credential. They are built-in super users, and it would be
+    a second way to log in as one.
     """
     changes: list[Change] = [*request.deletions, *request.upsertions]
     check_record_total(len(changes))

@@ -1,7 +1,11 @@
-"""Soft state of the active controller: each broker's last heartbeat and metadata offset.
+"""The active controller's record of each broker's last heartbeat and applied metadata offset.
 
-It is not in the log: a new active controller starts with the registrations of its image and gives
-every unfenced broker a fresh session.
+A broker's *session* lasts for a timeout after its last heartbeat, and the broker is fenced when it
+expires. Brokers that register with frequent heartbeats get a *short* session, so that they are
+replaced sooner.
+
+This state is not in the log. A new active controller starts from the registrations in its image,
+and gives every unfenced broker a fresh session.
 """
 
 from __future__ import annotations
@@ -12,7 +16,9 @@ from barnabas.server.metadata.image import BrokerRegistration, MetadataImage
 
 UNKNOWN_OFFSET = (1 << 63) - 1
 FORMER_CONTROLLER_MS = 500
-"""What is left of a short session for the node whose silence has caused the election."""
+"""The time left in the short session of the former controller's broker, after a failover. That
+node's silence caused the election, so it does not get a full session.
+"""
 
 
 class _Session:
@@ -37,10 +43,10 @@ class _Session:
 
 
 class BrokerSessions:
-    """Heartbeats by broker id. Times are monotonic.
+    """The sessions of all brokers, by broker id. Times are on the monotonic clock.
 
-    `timeout_ms` is broker.session.timeout.ms. `short_ms`, if given, is the session of brokers that
-    have registered with short heartbeats. `grace_ms` is added before a session counts as `expired`.
+    `timeout_ms` is broker.session.timeout.ms. `short_ms`, if given, is the timeout for brokers that
+    registered with short heartbeats. `expired` adds `grace_ms` to either.
     """
 
     __slots__ = ("_sessions", "grace_ms", "short_ms", "timeout_ms")
@@ -59,11 +65,12 @@ class BrokerSessions:
         own_broker_id: int | None = None,
         former_controller: int | None = None,
     ) -> None:
-        """This node became the active controller on `image`.
+        """Start the sessions afresh, because this node has become the active controller on `image`.
 
-        `own_broker_id`: the broker in this very process, which has not registered yet. The previous
-        process with its id is dead, or its directories would still be locked; so it gets no session
-        that the new process would have to wait out (Kafka waits).
+        `own_broker_id` is the broker in this process, if it has not registered yet. The previous
+        process with that id must be dead, or its directories would still be locked. So it gets no
+        session, and the new process can register without waiting for one to expire. (Kafka does
+        wait.)
         """
         self._sessions.clear()
         for broker in image.cluster.brokers.values():
@@ -78,7 +85,8 @@ class BrokerSessions:
                 if broker.id == former_controller:
                     session.contact_ms -= self._timeout(session) - FORMER_CONTROLLER_MS
                 elif broker.id not in image.cluster.controllers:
-                    # It took no part in the election, and has to find this controller first.
+                    # This broker took no part in the election, and needs time to find the new
+                    # controller.
                     session.contact_ms += self._timeout(session)
 
     def _adopt(self, session: _Session, broker: BrokerRegistration) -> None:
@@ -89,13 +97,15 @@ class BrokerSessions:
         return self.short_ms if short and self.short_ms is not None else self.timeout_ms
 
     def timeout_of(self, broker_id: int) -> int:
-        """How long a broker may be silent."""
+        """How many milliseconds a broker may be silent before its session expires."""
         return self._timeout(self._sessions.get(broker_id))
 
     def lease_ms(self, broker_id: int, lead_ms: int | None, *, own: bool) -> int:
-        """How long neither this controller nor the next will fence a broker that was just heard.
+        """For how long neither this controller nor the next will fence a broker for silence.
 
-        This controller is sure to stay active for `lead_ms`. `own`: the broker is in its process.
+        The time counts from the heartbeat that has just arrived. `lead_ms` is how long this
+        controller is sure to stay active, or None for ever. `own` is true if the broker runs in
+        this controller's process.
         """
         session = self._sessions.get(broker_id)
         if session is None or lead_ms == 0:
@@ -105,7 +115,10 @@ class BrokerSessions:
         return self._timeout(session)
 
     def committed(self, new: MetadataImage, delta: MetadataDelta) -> None:
-        """Follow committed registrations: the offsets that brokers must have applied."""
+        """Update the sessions from committed changes to registrations.
+
+        This records the offsets for `registered_at` and `shutdown_at`.
+        """
         if delta.cluster is None:
             return
         offset = new.provenance.offset
@@ -118,7 +131,8 @@ class BrokerSessions:
             if session is None or session.epoch != broker.epoch:
                 session = self._sessions[broker_id] = _Session(broker.epoch)
             self._adopt(session, broker)
-            # id, epoch, incarnation, endpoints, features, rack: only a registration sets them.
+            # Only a new registration changes the first six fields: id, epoch, incarnation,
+            # endpoints, features and rack.
             if before is None or before[:6] != broker[:6]:
                 session.registered_at = offset
             if broker.fenced or not broker.in_controlled_shutdown:
@@ -127,7 +141,7 @@ class BrokerSessions:
                 session.shutdown_at = offset
 
     def touch(self, broker_id: int, epoch: int, metadata_offset: int, now_ms: int) -> None:
-        """A heartbeat came."""
+        """Record a heartbeat, which starts or renews the broker's session."""
         session = self._sessions.get(broker_id)
         if session is None or session.epoch != epoch:
             session = self._sessions[broker_id] = _Session(epoch)
@@ -136,13 +150,13 @@ class BrokerSessions:
         session.metadata_offset = metadata_offset
 
     def applied(self, broker_id: int, metadata_offset: int) -> None:
-        """A broker is known to have applied the metadata this far, without a heartbeat."""
+        """Record how far a broker has applied the metadata, when that is known without a heartbeat."""
         session = self._sessions.get(broker_id)
         if session is not None:
             session.metadata_offset = max(session.metadata_offset, metadata_offset)
 
     def keep_alive(self, broker_id: int, now_ms: int) -> None:
-        """A broker with a session is known to be alive, without a heartbeat."""
+        """Renew a running session, when the broker is known to be alive without a heartbeat."""
         session = self._sessions.get(broker_id)
         if session is not None and session.contact_ms is not None:
             session.contact_ms = max(session.contact_ms, now_ms)
@@ -153,7 +167,7 @@ class BrokerSessions:
             self.keep_alive(broker_id, now_ms)
 
     def heartbeats(self, broker_id: int) -> int:
-        """How many heartbeats of a broker's current epoch this controller has had."""
+        """How many heartbeats this controller has received from a broker in its current epoch."""
         session = self._sessions.get(broker_id)
         return 0 if session is None else session.heartbeats
 
@@ -174,19 +188,22 @@ class BrokerSessions:
         )
 
     def registered_at(self, broker_id: int) -> int:
-        """Offset at which the registration is certainly applied; huge until it is committed."""
+        """The metadata offset that a broker must reach to have applied its own registration.
+
+        It is `UNKNOWN_OFFSET`, which no broker reaches, until the registration is committed.
+        """
         session = self._sessions.get(broker_id)
         return UNKNOWN_OFFSET if session is None else session.registered_at
 
     def shutdown_at(self, broker_id: int) -> int:
-        """Offset that every active broker must reach before this one may stop."""
+        """The metadata offset that all active brokers must reach before this one may shut down."""
         session = self._sessions.get(broker_id)
         if session is None or session.shutdown_at < 0:
             return UNKNOWN_OFFSET
         return session.shutdown_at
 
     def lowest_active_offset(self, image: MetadataImage) -> int:
-        """The least metadata offset of the active brokers; huge when there are none."""
+        """The lowest metadata offset of any active broker; `UNKNOWN_OFFSET` if none is active."""
         offsets = [
             session.metadata_offset
             for broker_id, session in self._sessions.items()

@@ -40,7 +40,7 @@ def new_token(
     lifetime_ms: int,
     now_ms: int,
 ) -> DelegationToken:
-    """A token that is issued now. A lifetime that is not positive means the longest allowed."""
+    """Build a token that is issued now. A `lifetime_ms` of 0 or less means the longest allowed."""
     last_ms = min(now_ms + _at_most(lifetime_ms, settings.max_lifetime_ms), _LAST_MS)
     expiry_ms = min(now_ms + settings.renew_period_ms, last_ms)
     return DelegationToken(owner, requester, tuple(renewers), now_ms, last_ms, expiry_ms)
@@ -68,7 +68,10 @@ def renew_token(
     period_ms: int,
     now_ms: int,
 ) -> Steps[Decision[int]]:
-    """Extend a token from now on; the reply is its new expiry. Raises `KafkaError`."""
+    """Make a token expire `period_ms` from now, within the configured limits. Raises `KafkaError`.
+
+    The response is the new time of expiry.
+    """
     token_id, token = yield from _find(image, settings, secret)
     _check_unexpired(token, now_ms)
     _check_renewer(token, principal)
@@ -83,7 +86,7 @@ def expire_token(
     period_ms: int,
     now_ms: int,
 ) -> Steps[Decision[int]]:
-    """Let a token expire after a period, or remove it if that is negative. Raises `KafkaError`."""
+    """Make a token expire after `period_ms`, or remove it if that is negative. Raises `KafkaError`."""
     token_id, token = yield from _find(image, settings, secret)
     _check_renewer(token, principal)
     if period_ms < 0:
@@ -93,7 +96,7 @@ def expire_token(
 
 
 def remove_expired(image: MetadataImage, now_ms: int) -> Decision[bool]:
-    """Remove expired tokens, as many as fit in a batch; the reply says whether there were any."""
+    """Remove as many expired tokens as fit in a batch. The response says whether there were any."""
     tokens = image.delegation_tokens.tokens
     expired = [token_id for token_id, token in tokens.items() if token.end_ms < now_ms]
     records = list(map(RemoveDelegationTokenRecord, expired[:MAX_RECORDS_PER_USER_OPERATION]))

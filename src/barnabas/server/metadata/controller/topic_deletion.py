@@ -38,7 +38,7 @@ class _Deletion:
         )
 
     def sort_out(self, request: DeleteTopicsRequest) -> tuple[list[str], list[bytes]]:
-        """Names and ids asked for exactly once."""
+        """Return the names and ids that the request lists exactly once, and refuse invalid entries."""
         names = Counter(request.topic_names)
         ids: Counter[bytes] = Counter()
         for topic in request.topics:

@@ -17,18 +17,25 @@ _LEGAL = re.compile(r"[a-zA-Z0-9._-]+\Z")
 
 
 class FileNames(NamedTuple):
-    """The limits of the controller's own disk, where a partition's directory has its topic's name."""
+    """The naming limits of the controller's own file system.
+
+    They restrict topic names, because a partition's directory is named after its topic.
+    """
 
     ignore_case: bool = False
-    """True on Windows and macOS, as they are usually set up."""
+    """Whether names that differ only in case are the same, as is usual on Windows and macOS."""
     reserved: frozenset[str] = frozenset()
-    """See `ports.Disk.reserved_names`."""
+    """The names that the system reserves for devices (see `ports.Disk.reserved_names`)."""
 
     def check(self, name: str, others: Iterable[str]) -> None:
-        """Raises KafkaError INVALID_TOPIC_EXCEPTION unless the topic can be stored beside `others`."""
+        """Raise KafkaError INVALID_TOPIC_EXCEPTION if this file system cannot store the topic.
+
+        `others` are the topics that it has to store as well.
+        """
         folded = name.lower()
         stem, dot, _ = folded.partition(".")
-        if dot and stem in self.reserved:  # without a dot, the partition's number follows the stem
+        # A name without a dot is safe, because its directory's name adds the partition's number.
+        if dot and stem in self.reserved:
             raise _invalid(f"Windows takes a folder that begins with '{stem}.' for a device")
         for other in others if self.ignore_case else ():
             if other.lower() == folded and other != name:
@@ -39,7 +46,7 @@ class FileNames(NamedTuple):
 
 
 def check_topic_name(name: str) -> None:
-    """Raises KafkaError INVALID_TOPIC_EXCEPTION."""
+    """Raise KafkaError INVALID_TOPIC_EXCEPTION unless `name` is a legal topic name in Kafka."""
     if not name:
         raise _invalid("the empty string is not allowed")
     if name in (".", ".."):

@@ -1,4 +1,4 @@
-"""CreateTopics."""
+"""CreateTopics: validates new topics, and writes them with their configs and partitions."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ from barnabas.wire.messages.create_topics_response import (
     CreateTopicsResponse,
 )
 
-#: Steps charged for checking a topic and listing its configs. Three topics need no pause.
+#: How many steps (see `steps`) the checks and the config list of one topic count as. Up to three
+#: topics then fit into the steps that run without a pause.
 TOPIC_STEPS: Final = 7
 
 
@@ -50,7 +51,7 @@ def create_topics(
     forwarded: bool = True,
     charge: Charge = free,
 ) -> Decision[CreateTopicsResponse]:
-    """`create_topics_in_steps` without a pause."""
+    """Run `create_topics_in_steps` without pausing."""
     return finish(
         create_topics_in_steps(image, settings, request, forwarded=forwarded, charge=charge)
     )
@@ -64,11 +65,11 @@ def create_topics_in_steps(
     forwarded: bool = True,
     charge: Charge = free,
 ) -> Steps[Decision[CreateTopicsResponse]]:
-    """Create topics; each succeeds or fails independently, all that succeed in one batch.
+    """Create topics in one batch. Each topic succeeds or fails independently.
 
-    The reply lists effective configs; hide them (TOPIC_AUTHORIZATION_FAILED in
-    topic_config_error_code) from who may not describe the topic's configs. Raises KafkaError
-    POLICY_VIOLATION when the request is too large as a whole.
+    The response lists each topic's effective configs. The caller must hide them from a client that
+    may not describe them, and set topic_config_error_code to TOPIC_AUTHORIZATION_FAILED. Raises
+    KafkaError POLICY_VIOLATION if the whole request is too large.
     """
     check_new_partitions(sum(partitions_asked(topic, settings) for topic in request.topics))
     counts = Counter(topic.name for topic in request.topics)
@@ -127,7 +128,7 @@ def _create(
     partitions = yield from _partitions(image, settings, topic)
     charge(len(partitions))
     topic_id = settings.new_uuid()
-    # Kafka's order: the topic, its configs, its partitions.
+    # The records are in Kafka's order: the topic, then its configs, then its partitions.
     records: list[Message] = [
         TopicRecord(name=topic.name, topic_id=topic_id),
         *config_records,

@@ -1,11 +1,13 @@
-"""The immutable picture of the cluster at one offset of the metadata log, one area per file.
+"""The image: the cluster's metadata at one offset of the log, as an immutable value.
 
-Each area is a small immutable value over plain dicts that nobody changes after they were built.
-A batch of records is folded through the area's delta, which copies the dict of a touched area at
-most once. A dict of 10,000 references is copied in well under 0.2 ms, far below the sync that every
-commit costs, while look-ups on the request path stay those of a plain dict. A persistent map would
-make the copy cheaper and every look-up several times dearer; requests outnumber metadata commits
-by orders of magnitude, so the dict wins.
+`metadata.MetadataImage` joins the areas, such as topics or ACLs, and each area has its own file. An
+area is a small immutable value over plain dicts, which are never changed once they are built. The
+area's delta class replays a batch of records, and copies the dict of a touched area at most once.
+
+Plain dicts are a deliberate choice. A dict of 10,000 references is copied in well under 0.2 ms,
+which is far less than the sync that every commit needs. A persistent map would make the copy
+cheaper, but every look-up several times slower. Requests outnumber metadata commits by orders of
+magnitude, so fast look-ups matter more.
 """
 
 from barnabas.server.metadata.image.acls import Acl, AclsImage

@@ -1,4 +1,4 @@
-"""Access control entries as stored (StandardAuthorizer's records)."""
+"""The ACLs in the metadata, stored in the records of Kafka's StandardAuthorizer."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ from barnabas.wire import uuids
 
 
 class AclsImage(NamedTuple):
-    """Entries by id."""
+    """All access control entries, by id."""
 
     acls: Mapping[bytes, Acl]
 
     @classmethod
     def empty(cls) -> AclsImage:
-        """No entries."""
+        """An image without entries."""
         return cls({})
 
     def records(self) -> Iterator[AccessControlEntryRecord]:
-        """Back to records."""
+        """Yield the records that recreate these entries, for a snapshot."""
         for acl_id, acl in self.acls.items():
             yield AccessControlEntryRecord(id=acl_id, **acl._asdict())
 
 
 class AclsDelta:
-    """Folds ACL records."""
+    """Collects the changes that ACL records make to an `AclsImage`."""
 
     __slots__ = ("acls",)
 
@@ -40,7 +40,7 @@ class AclsDelta:
         self.acls: MapDelta[bytes, Acl] = MapDelta(image.acls)
 
     def add(self, record: AccessControlEntryRecord) -> None:
-        """A new entry."""
+        """Add an entry."""
         acl = Acl(
             record.resource_type,
             record.resource_name,
@@ -53,11 +53,11 @@ class AclsDelta:
         self.acls.put(record.id, acl)
 
     def remove(self, record: RemoveAccessControlEntryRecord) -> None:
-        """Drop an entry. Raises MetadataError when there is none."""
+        """Remove an entry. Raises MetadataError if it does not exist."""
         if self.acls.get(record.id) is None:
             raise MetadataError(f"no access control entry {uuids.to_text(record.id)} to remove")
         self.acls.remove(record.id)
 
     def apply(self) -> AclsImage:
-        """The new image."""
+        """Build the image with these changes."""
         return AclsImage(self.acls.apply())

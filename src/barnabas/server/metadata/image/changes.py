@@ -10,9 +10,9 @@ V = TypeVar("V")
 
 
 class MapDelta(Generic[K, V]):
-    """Collects puts and removals over `base` and applies them with at most one copy.
+    """Collects puts and removals over `base`, and applies them with at most one copy.
 
-    `changes` maps a key to its new value, or to None when the key goes.
+    `changes` maps a key to its new value, or to None if the key is removed.
     """
 
     __slots__ = ("base", "changes")
@@ -22,7 +22,7 @@ class MapDelta(Generic[K, V]):
         self.changes: dict[K, V | None] = {}
 
     def get(self, key: K) -> V | None:
-        """The value as of the changes so far."""
+        """The value of `key` with the changes so far; None if it has none."""
         if key in self.changes:
             return self.changes[key]
         return self.base.get(key)
@@ -32,7 +32,7 @@ class MapDelta(Generic[K, V]):
         self.changes[key] = value
 
     def remove(self, key: K) -> None:
-        """Drop `key`; harmless when absent."""
+        """Remove `key`, if it is present."""
         if key in self.base:
             self.changes[key] = None
         else:

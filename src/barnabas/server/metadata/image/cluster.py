@@ -30,7 +30,7 @@ from barnabas.server.metadata.records.register_controller_record import (
     ControllerFeature,
 )
 
-# Values of BrokerRegistrationChangeRecord's switches.
+# Values of the fields `fenced` and `in_controlled_shutdown` of BrokerRegistrationChangeRecord.
 FENCE = 1
 UNFENCE = -1
 NO_CHANGE = 0
@@ -38,7 +38,7 @@ ENTER_CONTROLLED_SHUTDOWN = 1
 
 
 class Endpoint(NamedTuple):
-    """Where one listener of a node is reached; `security_protocol` is Kafka's number."""
+    """The address of one of a node's listeners. `security_protocol` is Kafka's number for it."""
 
     name: str
     host: str
@@ -47,7 +47,10 @@ class Endpoint(NamedTuple):
 
 
 class BrokerRegistration(NamedTuple):
-    """A broker as it registered. `cordoned_directories` is None until the broker reports them."""
+    """A broker's registration and its current state.
+
+    `cordoned_directories` is None until the broker has reported them.
+    """
 
     id: int
     epoch: int
@@ -63,7 +66,7 @@ class BrokerRegistration(NamedTuple):
 
     @classmethod
     def from_record(cls, record: RegisterBrokerRecord) -> BrokerRegistration:
-        """From a registration in the log."""
+        """Build a registration from its record in the log."""
         cordoned = record.cordoned_log_dirs
         return cls(
             record.broker_id,
@@ -111,7 +114,7 @@ class BrokerRegistration(NamedTuple):
 
     @property
     def active(self) -> bool:
-        """Able to lead and to join an ISR: neither fenced nor shutting down."""
+        """Whether the broker may lead and join an ISR: it is neither fenced nor shutting down."""
         return not self.fenced and not self.in_controlled_shutdown
 
     def endpoint(self, listener: str) -> Endpoint | None:
@@ -124,8 +127,8 @@ class BrokerRegistration(NamedTuple):
     def has_online_directory(self, directory: bytes) -> bool:
         """Whether a replica placed in `directory` is usable (KIP-858).
 
-        Not yet known directories count as online, and so does everything of a broker that
-        registered without directories (before metadata.version 17).
+        A replica whose directory is not known yet counts as online. So do the replicas of a broker
+        that registered without directories, as brokers do before metadata.version 17.
         """
         if directory in (DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING):
             return True
@@ -135,7 +138,7 @@ class BrokerRegistration(NamedTuple):
 
 
 class ControllerRegistration(NamedTuple):
-    """A controller as it registered (KIP-919)."""
+    """A controller's registration (KIP-919)."""
 
     id: int
     incarnation_id: bytes
@@ -145,7 +148,7 @@ class ControllerRegistration(NamedTuple):
 
     @classmethod
     def from_record(cls, record: RegisterControllerRecord) -> ControllerRegistration:
-        """From a registration in the log."""
+        """Build a registration from its record in the log."""
         return cls(
             record.controller_id,
             record.incarnation_id,
@@ -158,7 +161,7 @@ class ControllerRegistration(NamedTuple):
         )
 
     def record(self) -> RegisterControllerRecord:
-        """Back to a record."""
+        """Convert this registration to its record."""
         return RegisterControllerRecord(
             controller_id=self.id,
             incarnation_id=self.incarnation_id,
@@ -177,14 +180,14 @@ class ControllerRegistration(NamedTuple):
 
 
 class ClusterImage(NamedTuple):
-    """Registrations by node id."""
+    """The registrations of all brokers and controllers, by node id."""
 
     brokers: Mapping[int, BrokerRegistration]
     controllers: Mapping[int, ControllerRegistration]
 
     @classmethod
     def empty(cls) -> ClusterImage:
-        """No registrations."""
+        """An image without registrations."""
         return cls({}, {})
 
     def active(self, broker_id: int) -> bool:
@@ -195,7 +198,7 @@ class ClusterImage(NamedTuple):
     def records(
         self, metadata_version: int
     ) -> Iterator[RegisterBrokerRecord | RegisterControllerRecord]:
-        """Back to records: brokers, then controllers."""
+        """Yield the records that recreate the registrations, for a snapshot. Brokers come first."""
         for broker in self.brokers.values():
             yield broker.record(metadata_version)
         if metadata_version >= MV_CONTROLLER_REGISTRATION:
@@ -204,7 +207,7 @@ class ClusterImage(NamedTuple):
 
 
 class ClusterDelta:
-    """Folds registration records."""
+    """Collects the changes that registration records make to a `ClusterImage`."""
 
     __slots__ = ("brokers", "controllers")
 
@@ -213,25 +216,25 @@ class ClusterDelta:
         self.controllers: MapDelta[int, ControllerRegistration] = MapDelta(image.controllers)
 
     def register_broker(self, record: RegisterBrokerRecord) -> None:
-        """A new registration replaces an older one of the same id."""
+        """Register a broker, replacing any older registration of its id."""
         self.brokers.put(record.broker_id, BrokerRegistration.from_record(record))
 
     def unregister_broker(self, record: UnregisterBrokerRecord) -> None:
-        """Forget a broker."""
+        """Remove a broker's registration."""
         self.brokers.remove(record.broker_id)
 
     def register_controller(self, record: RegisterControllerRecord) -> None:
-        """A new registration replaces an older one of the same id."""
+        """Register a controller, replacing any older registration of its id."""
         registration = ControllerRegistration.from_record(record)
         self.controllers.put(record.controller_id, registration)
 
     def set_fenced(self, broker_id: int, epoch: int, fenced: bool) -> None:
-        """The legacy FenceBrokerRecord and UnfenceBrokerRecord."""
+        """Fence or unfence a broker, for the legacy FenceBrokerRecord and UnfenceBrokerRecord."""
         broker = self._broker(broker_id, epoch)
         self.brokers.put(broker_id, broker._replace(fenced=fenced))
 
     def change_broker(self, record: BrokerRegistrationChangeRecord) -> None:
-        """Fencing, controlled shutdown, directories: only what the record sets."""
+        """Apply a record's changes to a broker's fencing, controlled shutdown or directories."""
         broker = self._broker(record.broker_id, record.broker_epoch)
         if record.fenced not in (FENCE, NO_CHANGE, UNFENCE):
             raise MetadataError(f"unknown fencing change {record.fenced}")
@@ -248,7 +251,7 @@ class ClusterDelta:
         self.brokers.put(record.broker_id, broker)
 
     def apply(self) -> ClusterImage:
-        """The new image."""
+        """Build the image with these changes."""
         return ClusterImage(self.brokers.apply(), self.controllers.apply())
 
     def _broker(self, broker_id: int, epoch: int) -> BrokerRegistration:

@@ -17,30 +17,32 @@ CLIENT_METRICS = 16
 GROUP = 32
 
 UNCOUNTED_BYTES = 4096
-"""Free bytes of each topic and of the cluster defaults, so a full node can create topics."""
+"""How many bytes of configs each topic, and the cluster's defaults, may have without counting
+against the node's limit. A node at its limit can therefore still create topics.
+"""
 
 ConfigResource: TypeAlias = tuple[int, str]
-"""(resource type, resource name); the empty name of BROKER is the cluster-wide default."""
+"""A resource's type and name. For BROKER, the empty name means the cluster-wide defaults."""
 
 
 class ConfigsImage(NamedTuple):
-    """Values by resource; a resource without values is absent."""
+    """All dynamic configs, by resource. A resource that has none is not listed."""
 
     resources: Mapping[ConfigResource, Mapping[str, str]]
     weight: int = 0
-    """Estimated bytes that count against the node's limit."""
+    """The estimated bytes of memory that count against the node's limit for configs and quotas."""
 
     @classmethod
     def empty(cls) -> ConfigsImage:
-        """No dynamic configs."""
+        """An image without dynamic configs."""
         return cls({})
 
     def of(self, resource_type: int, name: str) -> Mapping[str, str]:
-        """The values of one resource."""
+        """The dynamic configs of one resource; empty if it has none."""
         return self.resources.get((resource_type, name), {})
 
     def records(self) -> Iterator[ConfigRecord]:
-        """Back to records."""
+        """Yield the records that recreate these configs, for a snapshot."""
         for (resource_type, resource_name), values in self.resources.items():
             for name, value in values.items():
                 yield ConfigRecord(
@@ -52,7 +54,7 @@ class ConfigsImage(NamedTuple):
 
 
 class ConfigsDelta:
-    """Folds ConfigRecords; `changed` maps a resource to the changes of its values."""
+    """Collects the changes that ConfigRecords make. `changed` has them for each resource."""
 
     __slots__ = ("changed", "image")
 
@@ -61,7 +63,10 @@ class ConfigsDelta:
         self.changed: dict[ConfigResource, MapDelta[str, str]] = {}
 
     def replay(self, record: ConfigRecord) -> None:
-        """A null value deletes. Names that this node does not know are kept, for others."""
+        """Set a config, or delete it if the value is null.
+
+        A config that this node does not know is kept, because other nodes may know it.
+        """
         delta = self._resource((record.resource_type, record.resource_name))
         if record.value is None:
             delta.remove(record.name)
@@ -69,7 +74,7 @@ class ConfigsDelta:
             delta.put(record.name, record.value)
 
     def remove_topic(self, name: str) -> None:
-        """Configs of a deleted topic go with it."""
+        """Remove all configs of a deleted topic."""
         resource = (TOPIC, name)
         if resource in self.changed or resource in self.image.resources:
             delta = self._resource(resource)
@@ -77,7 +82,7 @@ class ConfigsDelta:
                 delta.remove(key)
 
     def apply(self) -> ConfigsImage:
-        """The new image."""
+        """Build the image with these changes."""
         resources: MapDelta[ConfigResource, Mapping[str, str]] = MapDelta(self.image.resources)
         weight = self.image.weight
         for resource, delta in self.changed.items():

@@ -19,14 +19,18 @@ from barnabas.server.metadata.record_types import FeatureLevelRecord
 
 
 class FeaturesImage(NamedTuple):
-    """`metadata_version` is None until the log sets it; `finalized` holds the others, level > 0."""
+    """The cluster's finalised feature levels.
+
+    `metadata_version` is None until the log sets it. `finalized` has every other feature whose
+    level is above 0.
+    """
 
     metadata_version: int | None
     finalized: Mapping[str, int]
 
     @classmethod
     def empty(cls) -> FeaturesImage:
-        """Before any record."""
+        """The image before any record has set a level."""
         return cls(None, {})
 
     def level(self, name: str) -> int:
@@ -42,18 +46,21 @@ class FeaturesImage(NamedTuple):
 
     @property
     def version(self) -> int:
-        """metadata.version; an image without one is at the lowest level a 4.x node knows."""
+        """The level of metadata.version; the lowest that Kafka 4 supports if it is not set."""
         return MV_MINIMUM if self.metadata_version is None else self.metadata_version
 
     def levels(self) -> dict[str, int]:
-        """Every finalised level, metadata.version included (the ApiVersions answer)."""
+        """Every finalised level, including metadata.version, as ApiVersions lists them."""
         levels = dict(self.finalized)
         if self.metadata_version is not None:
             levels[METADATA_VERSION] = self.metadata_version
         return levels
 
     def records(self) -> Iterator[FeatureLevelRecord]:
-        """Back to records. metadata.version comes first: it decides how the rest is read."""
+        """Yield the records that recreate these levels, for a snapshot.
+
+        metadata.version comes first, because it determines how the other records are read.
+        """
         if self.metadata_version is not None:
             yield FeatureLevelRecord(name=METADATA_VERSION, feature_level=self.metadata_version)
         for name, level in self.finalized.items():
@@ -61,7 +68,7 @@ class FeaturesImage(NamedTuple):
 
 
 class FeaturesDelta:
-    """Folds FeatureLevelRecords."""
+    """Collects the changes that FeatureLevelRecords make to a `FeaturesImage`."""
 
     __slots__ = ("image", "levels", "metadata_version")
 
@@ -71,7 +78,7 @@ class FeaturesDelta:
         self.levels: MapDelta[str, int] = MapDelta(image.finalized)
 
     def replay(self, record: FeatureLevelRecord) -> None:
-        """Level 0 removes. Raises MetadataError for a metadata.version this node cannot run."""
+        """Set a feature's level, or remove it at 0. Raises MetadataError if it is unsupported."""
         if record.name == METADATA_VERSION:
             allowed = supported_features()[METADATA_VERSION]
             if not allowed.min <= record.feature_level <= allowed.max:
@@ -82,7 +89,8 @@ class FeaturesDelta:
                 )
             self.metadata_version = record.feature_level
         elif record.name == KRAFT_VERSION:
-            # It lives in control records; data records for it were once written by mistake.
+            # kraft.version is stored in control records. Ordinary records for it were once written
+            # by mistake, and are ignored.
             return
         elif record.feature_level == 0:
             self.levels.remove(record.name)
@@ -96,5 +104,5 @@ class FeaturesDelta:
             self.levels.put(record.name, record.feature_level)
 
     def apply(self) -> FeaturesImage:
-        """The new image."""
+        """Build the image with these changes."""
         return FeaturesImage(self.metadata_version, self.levels.apply())

@@ -1,4 +1,4 @@
-"""The whole image."""
+"""`MetadataImage`, which joins all areas of the metadata, and its position in the log."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from barnabas.wire.message import Message
 
 
 class Provenance(NamedTuple):
-    """The last record that an image contains: its offset, epoch and timestamp (ms); -1 if none."""
+    """The offset, epoch and timestamp of the last record in an image; all -1 for an empty image."""
 
     offset: int
     epoch: int
@@ -26,7 +26,10 @@ class Provenance(NamedTuple):
 
 
 class MetadataImage(NamedTuple):
-    """All areas at one offset. Immutable: share it freely, swap it in one assignment."""
+    """The cluster's whole metadata at one offset of the log.
+
+    It is immutable, so it can be shared freely and replaced in one assignment.
+    """
 
     provenance: Provenance
     features: FeaturesImage
@@ -41,7 +44,7 @@ class MetadataImage(NamedTuple):
 
     @classmethod
     def empty(cls) -> MetadataImage:
-        """Before the first record."""
+        """The image before the first record."""
         return cls(
             Provenance(-1, -1, -1),
             FeaturesImage.empty(),
@@ -56,7 +59,7 @@ class MetadataImage(NamedTuple):
         )
 
     def records(self) -> Iterator[Message]:
-        """Everything back as records, in the order of Kafka's snapshots."""
+        """Yield the records that recreate this image, in the order of Kafka's snapshots."""
         version = self.features.version
         yield from self.features.records()
         yield from self.cluster.records(version)

@@ -17,23 +17,25 @@ RECOVERED = 0
 RECOVERING = 1
 NO_RECOVERY_CHANGE = -1
 
-# Directory ids with a meaning of their own (KIP-858).
+# Special directory ids, which describe a replica's state and name no real directory (KIP-858).
 DIRECTORY_MIGRATING = uuids.ZERO
 DIRECTORY_UNASSIGNED = bytes(15) + b"\x01"
 DIRECTORY_LOST = bytes(15) + b"\x02"
 
 
 def directory_reserved(directory: bytes) -> bool:
-    """Whether a directory id is one of the hundred that may not name a real directory."""
+    """Whether a directory id is one of the 100 reserved ones, which no real directory may have."""
     return directory[:8] == bytes(8) and int.from_bytes(directory[8:], "big") < 100
 
 
 class Partition(NamedTuple):
-    """Replica assignment, in-sync replicas, leader and epochs. Lists of broker ids as tuples.
+    """One partition's replicas, ISR, leader and epochs. Replicas are given by their broker ids.
 
-    `directories` runs parallel to `replicas`. `elr` and `last_known_elr`: KIP-966.
-    `unclean_epoch` is the leader epoch of the latest unclean election, or -1: only records of earlier
-    epochs may be missing from the leader's log although they were committed.
+    `directories` has the log directory of each entry of `replicas`. `elr` and `last_known_elr` are
+    the eligible leader replicas of KIP-966, which `controller.partition_change` explains.
+
+    `unclean_epoch` is the leader epoch of the latest unclean election, or -1. A committed record
+    can be missing from the leader's log only if it is from an earlier epoch.
     """
 
     replicas: tuple[int, ...]
@@ -51,7 +53,10 @@ class Partition(NamedTuple):
 
     @classmethod
     def from_record(cls, record: PartitionRecord) -> Partition:
-        """Raises MetadataError when the directories do not match the replicas."""
+        """Build a partition from its record.
+
+        Raises MetadataError if the number of directories differs from the number of replicas.
+        """
         replicas = tuple(record.replicas)
         directories = tuple(record.directories or ())
         if directories and len(directories) != len(replicas):
@@ -82,7 +87,11 @@ class Partition(NamedTuple):
         )
 
     def merge(self, change: PartitionChangeRecord) -> Partition:
-        """Apply a change: every one bumps the partition epoch, a set leader the leader epoch."""
+        """Return this partition with a change applied.
+
+        Every change bumps the partition epoch. One that sets the leader also bumps the leader
+        epoch.
+        """
         replicas = self.replicas if change.replicas is None else tuple(change.replicas)
         directories = self.directories if change.directories is None else tuple(change.directories)
         if not directories or all(d == DIRECTORY_MIGRATING for d in directories):
@@ -131,7 +140,7 @@ class Partition(NamedTuple):
         if metadata_version >= MV_DIRECTORY_ASSIGNMENT:
             record.directories = list(self.directories)
         if elr_enabled:
-            # Tagged fields: left out when empty, as Kafka does, to save space.
+            # These tagged fields are left out when they are empty, to save space, as in Kafka.
             record.eligible_leader_replicas = list(self.elr) or None
             record.last_known_elr = list(self.last_known_elr) or None
         if self.unclean_epoch >= 0 or self.leader_recovery_state == RECOVERING:

@@ -9,17 +9,17 @@ from barnabas.server.metadata.record_types import ProducerIdsRecord
 
 
 class ProducerIdsImage(NamedTuple):
-    """First id of the next block; -1 when no block was ever given out."""
+    """The first id of the next block of producer ids; -1 if no block has been handed out."""
 
     next_producer_id: int
 
     @classmethod
     def empty(cls) -> ProducerIdsImage:
-        """No block given out."""
+        """The image before any block has been handed out."""
         return cls(-1)
 
     def records(self) -> Iterator[ProducerIdsRecord]:
-        """Back to a record; Kafka's snapshots name no broker either."""
+        """Yield the record that recreates this image. As in Kafka's snapshots, it names no broker."""
         if self.next_producer_id >= 0:
             yield ProducerIdsRecord(
                 broker_id=-1, broker_epoch=-1, next_producer_id=self.next_producer_id

@@ -17,15 +17,15 @@ class ClientQuotasImage(NamedTuple):
 
     entities: Mapping[QuotaEntity, Mapping[str, float]]
     weight: int = 0
-    """Estimated bytes that count against the node's limit."""
+    """The estimated bytes of memory that count against the node's limit for configs and quotas."""
 
     @classmethod
     def empty(cls) -> ClientQuotasImage:
-        """No quotas."""
+        """An image without quotas."""
         return cls({})
 
     def records(self) -> Iterator[ClientQuotaRecord]:
-        """Back to records."""
+        """Yield the records that recreate these quotas, for a snapshot."""
         for entity, quotas in self.entities.items():
             for key, value in quotas.items():
                 yield ClientQuotaRecord(
@@ -37,7 +37,7 @@ class ClientQuotasImage(NamedTuple):
 
 
 class ClientQuotasDelta:
-    """Folds ClientQuotaRecords."""
+    """Collects the changes that ClientQuotaRecords make to a `ClientQuotasImage`."""
 
     __slots__ = ("changed", "image")
 
@@ -58,7 +58,7 @@ class ClientQuotasDelta:
             delta.put(record.key, record.value)
 
     def apply(self) -> ClientQuotasImage:
-        """The new image."""
+        """Build the image with these changes."""
         entities: MapDelta[QuotaEntity, Mapping[str, float]] = MapDelta(self.image.entities)
         weight = self.image.weight
         for entity, delta in self.changed.items():

@@ -21,11 +21,11 @@ class ScramImage(NamedTuple):
 
     @classmethod
     def empty(cls) -> ScramImage:
-        """No credentials."""
+        """An image without credentials."""
         return cls({})
 
     def records(self, metadata_version: int) -> Iterator[UserScramCredentialRecord]:
-        """Back to records."""
+        """Yield the records that recreate these credentials, if `metadata_version` supports SCRAM."""
         if metadata_version < MV_SCRAM:
             return
         for (mechanism, name), credential in self.credentials.items():
@@ -40,7 +40,7 @@ class ScramImage(NamedTuple):
 
 
 class ScramDelta:
-    """Folds SCRAM records."""
+    """Collects the changes that SCRAM records make to a `ScramImage`."""
 
     __slots__ = ("credentials",)
 
@@ -62,5 +62,5 @@ class ScramDelta:
         self.credentials.remove((record.mechanism, record.name))
 
     def apply(self) -> ScramImage:
-        """The new image."""
+        """Build the image with these changes."""
         return ScramImage(self.credentials.apply())

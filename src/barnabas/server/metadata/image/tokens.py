@@ -11,7 +11,10 @@ from barnabas.server.metadata.record_types import DelegationTokenRecord, RemoveD
 
 
 class DelegationToken(NamedTuple):
-    """A token without its secret, which every node derives. Timestamps in ms."""
+    """A delegation token. Its secret is not stored: every node derives it with `token_secret`.
+
+    Timestamps are in milliseconds.
+    """
 
     owner: str
     requester: str
@@ -22,11 +25,11 @@ class DelegationToken(NamedTuple):
 
     @property
     def end_ms(self) -> int:
-        """When it stops being valid, unless it is renewed."""
+        """The time at which the token stops being valid, unless it is renewed."""
         return min(self.max_timestamp, self.expiration_timestamp)
 
     def record(self, token_id: str) -> DelegationTokenRecord:
-        """Back to a record."""
+        """Convert this token to its record."""
         return DelegationTokenRecord(
             owner=self.owner,
             requester=self.requester,
@@ -39,8 +42,9 @@ class DelegationToken(NamedTuple):
 
 
 def token_secret(key: str, token_id: str) -> bytes:
-    """A token's HMAC under `delegation.token.secret.key`."""
-    import hmac  # loads OpenSSL, which a node without security does not need
+    """Derive a token's secret: the HMAC of its id under `delegation.token.secret.key`."""
+    # Imported here because it loads OpenSSL, which a node without security does not need.
+    import hmac
 
     return hmac.digest(key.encode(), token_id.encode(), "sha512")
 
@@ -52,11 +56,11 @@ class DelegationTokensImage(NamedTuple):
 
     @classmethod
     def empty(cls) -> DelegationTokensImage:
-        """No tokens."""
+        """An image without tokens."""
         return cls({})
 
     def records(self, metadata_version: int) -> Iterator[DelegationTokenRecord]:
-        """Back to records."""
+        """Yield the records that recreate these tokens, if `metadata_version` supports tokens."""
         if metadata_version < MV_DELEGATION_TOKENS:
             return
         for token_id, token in self.tokens.items():
@@ -64,7 +68,7 @@ class DelegationTokensImage(NamedTuple):
 
 
 class DelegationTokensDelta:
-    """Folds delegation token records."""
+    """Collects the changes that token records make to a `DelegationTokensImage`."""
 
     __slots__ = ("tokens",)
 
@@ -72,7 +76,7 @@ class DelegationTokensDelta:
         self.tokens: MapDelta[str, DelegationToken] = MapDelta(image.tokens)
 
     def put(self, record: DelegationTokenRecord) -> None:
-        """A new or renewed token."""
+        """Store a new or renewed token."""
         token = DelegationToken(
             record.owner,
             record.requester,
@@ -84,9 +88,9 @@ class DelegationTokensDelta:
         self.tokens.put(record.token_id, token)
 
     def remove(self, record: RemoveDelegationTokenRecord) -> None:
-        """An expired or revoked token."""
+        """Remove an expired or revoked token."""
         self.tokens.remove(record.token_id)
 
     def apply(self) -> DelegationTokensImage:
-        """The new image."""
+        """Build the image with these changes."""
         return DelegationTokensImage(self.tokens.apply())

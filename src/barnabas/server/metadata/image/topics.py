@@ -19,17 +19,20 @@ from barnabas.server.metadata.record_types import (
 from barnabas.server.metadata.tags import REMOVED_TOPICS, put_tag
 from barnabas.wire import uuids
 
-#: Deletions that an image remembers. Their ids fit one tagged field.
+#: How many deleted topics an image remembers. Their ids must fit into one tagged field.
 MAX_REMOVED = 5_000
 
 
 def unified_name(name: str) -> str:
-    """The form under which names that differ only in `.` and `_` collide (metric names)."""
+    """A topic's name with each `.` replaced by `_`, as in metric names.
+
+    Two topics *collide* if they have the same unified name.
+    """
     return name.replace(".", "_")
 
 
 def has_collision_chars(name: str) -> bool:
-    """Whether a name can collide with another one at all."""
+    """Whether a name has a `.` or `_`, without which it cannot collide with another."""
     return "_" in name or "." in name
 
 
@@ -42,9 +45,10 @@ class Topic(NamedTuple):
 
 
 class TopicsImage(NamedTuple):
-    """Topics by id and by name; `collisions` maps a unified name to the names that have it.
+    """All topics, by id and by name.
 
-    `removed` has the ids of the latest deleted topics, oldest first.
+    `collisions` maps a `unified_name` to the topics that have it. `removed` has the ids of the most
+    recently deleted topics, oldest first.
     """
 
     by_id: Mapping[bytes, Topic]
@@ -54,18 +58,18 @@ class TopicsImage(NamedTuple):
 
     @classmethod
     def empty(cls) -> TopicsImage:
-        """No topics."""
+        """An image without topics."""
         return cls({}, {}, {})
 
     def partition(self, name: str, partition: int) -> Partition | None:
-        """One partition by name and number."""
+        """Look up a partition by topic name and number; None if it does not exist."""
         topic = self.by_name.get(name)
         return None if topic is None else topic.partitions.get(partition)
 
     def records(
         self, metadata_version: int, elr_enabled: bool
     ) -> Iterator[TopicRecord | PartitionRecord | NoOpRecord]:
-        """Back to records: each topic followed by its partitions."""
+        """Yield the records for a snapshot: each topic and its partitions, then the `removed` ids."""
         for topic in self.by_id.values():
             yield TopicRecord(name=topic.name, topic_id=topic.id)
             for number, partition in topic.partitions.items():
@@ -77,7 +81,7 @@ class TopicsImage(NamedTuple):
 
 
 class TopicDelta:
-    """Changes to one topic. `base` is its state before, without partitions when it is new."""
+    """The changes to one topic. `base` is its previous state, which has no partitions if it is new."""
 
     __slots__ = ("base", "created", "partitions")
 
@@ -88,11 +92,11 @@ class TopicDelta:
 
     @property
     def changed_partitions(self) -> dict[int, Partition]:
-        """New state of the partitions that changed (partitions are never removed one by one)."""
+        """The new state of each changed partition. A partition is never removed without its topic."""
         return {n: p for n, p in self.partitions.changes.items() if p is not None}
 
     def apply(self) -> Topic:
-        """The new topic."""
+        """Build the topic with these changes."""
         return Topic(self.base.name, self.base.id, self.partitions.apply())
 
     def change(self, record: PartitionChangeRecord) -> None:
@@ -105,7 +109,10 @@ class TopicDelta:
         self.partitions.put(record.partition_id, partition.merge(record))
 
     def clear_elr(self) -> None:
-        """Forget eligible and last known leaders (ClearElrRecord); bumps partition epochs."""
+        """Clear the eligible leader replicas, and the last known ones, for a ClearElrRecord.
+
+        Each partition that had any gets a new partition epoch.
+        """
         for number in [*self.partitions.base, *self.partitions.changes]:
             partition = self.partitions.get(number)
             if partition is not None and (partition.elr or partition.last_known_elr):
@@ -119,7 +126,10 @@ class TopicDelta:
 
 
 class TopicsDelta:
-    """Folds topic and partition records; `changed` and `deleted` are keyed by topic id."""
+    """Collects the changes that topic and partition records make to a `TopicsImage`.
+
+    `changed` and `deleted` are keyed by topic id.
+    """
 
     __slots__ = ("changed", "created_names", "deleted", "image", "removed")
 
@@ -128,26 +138,27 @@ class TopicsDelta:
         self.changed: dict[bytes, TopicDelta] = {}
         self.created_names: dict[str, bytes] = {}
         self.deleted: dict[bytes, Topic] = {}
-        #: The recorded deletions. A topic that a snapshot merely lacks is only in `deleted`.
+        #: The ids of topics whose deletion is on record. A topic that is merely missing from a
+        #: newer snapshot is in `deleted`, but not here.
         self.removed: list[bytes] = []
 
     def create(self, record: TopicRecord) -> None:
-        """A new topic, without partitions yet."""
+        """Add a topic, which has no partitions yet."""
         topic = Topic(record.name, record.topic_id, {})
         self.changed[record.topic_id] = TopicDelta(topic, created=True)
         self.created_names[record.name] = record.topic_id
 
     def put_partition(self, record: PartitionRecord) -> None:
-        """A new partition, or the whole state of a known one."""
+        """Add a partition, or replace the whole state of an existing one."""
         partition = Partition.from_record(record)
         self._topic(record.topic_id).partitions.put(record.partition_id, partition)
 
     def change_partition(self, record: PartitionChangeRecord) -> None:
-        """A change to a known partition."""
+        """Apply a change to an existing partition."""
         self._topic(record.topic_id).change(record)
 
     def remove(self, record: RemoveTopicRecord) -> str:
-        """Delete a topic; returns its name so that its configs can go too."""
+        """Delete a topic. Returns its name, so that its configs can be deleted too."""
         name = self._topic(record.topic_id).base.name
         del self.changed[record.topic_id]
         self.removed.append(record.topic_id)
@@ -172,7 +183,7 @@ class TopicsDelta:
             delta.clear_elr()
 
     def apply(self) -> TopicsImage:
-        """The new image."""
+        """Build the image with these changes."""
         if not (self.changed or self.deleted or self.removed):
             return self.image
         by_id = dict(self.image.by_id)
@@ -212,7 +223,7 @@ class TopicsDelta:
         return delta
 
     def _id_of(self, name: str) -> bytes:
-        # Created first: a topic may be deleted and created again in one batch.
+        # Look among the new topics first: a topic may be deleted and created again in one batch.
         topic_id = self.created_names.get(name)
         if topic_id is None:
             topic = self.image.by_name.get(name)

@@ -10,7 +10,10 @@ OBJECT_BYTES: Final = 50
 
 
 def weight_of(owner: str, values: Mapping[str, object]) -> int:
-    """Bytes for the values of a resource or entity. A snapshot repeats its name with each."""
+    """Estimate the bytes that the configs or quotas of one resource or entity take.
+
+    Its name, `owner`, counts once for each value, because a snapshot repeats it in each record.
+    """
     if not values:
         return 0
     return OWNER_BYTES + sum(_size(owner) + _size(k) + _size(v) for k, v in values.items())

@@ -23,7 +23,9 @@ from barnabas.wire.message import Message
 METADATA_DIRECTORY = "__cluster_metadata-0"
 MAX_PORT = 65_535
 FETCH_TIMEOUT = "controller.quorum.fetch.timeout.ms"
-#: The default. Kafka's 2 s leave too little of 3 s to fence the former leader's broker.
+#: The fetch timeout if none is configured. A silent node should be replaced within 3 s. With
+#: Kafka's default of 2 s, too little of that is left to fence the broker on the former leader's
+#: node.
 FETCH_TIMEOUT_MS = 1_500
 
 
@@ -39,9 +41,9 @@ def make_kraft(
     on_failed: Callable[[BaseException], None],
     connector: Connector | None = None,
 ) -> MetadataLog:
-    """The store in `log_directory`, not started yet. `clean`: the last stop was a clean one.
+    """Build the KRaft store in `log_directory`, without starting it.
 
-    Raises ConfigError.
+    `clean` says whether the node's last stop was clean. Raises ConfigError.
     """
     network = NetworkSettings(
         config.controller_listener_names[0],
@@ -83,8 +85,11 @@ def make_kraft(
 
 
 def _static_voters(config: BrokerConfig, network: NetworkSettings) -> VoterSet:
-    """controller.quorum.voters. Without them, a node whose only bootstrap server is itself needs no
-    `barnabas format`: it is a static quorum of one until the log names voters."""
+    """The voters in controller.quorum.voters.
+
+    Without that config, a node whose only bootstrap server is itself is a static quorum of one,
+    until the log names voters. Such a node needs no `barnabas format`.
+    """
     voters = {
         node_id: Voter(ReplicaKey(node_id), (Endpoint(network.listener, host, port),))
         for node_id, (host, port) in config.quorum_voters.items()

@@ -1,6 +1,7 @@
 """`LocalLog`: this node's copy of the metadata log, with its snapshots and its voter history.
 
-It has a writer, a file pool and an executor of its own, so it never waits for the syncs of data.
+It has its own log writer, file pool and executor, so that a metadata commit never queues behind the
+syncs of partition data.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ CHECKPOINT_DELAY_MS = 200
 
 
 class LocalLog:
-    """Implements the quorum's `LogView`. `on_error` is called when the disk fails."""
+    """The metadata log on this node's disk. It implements the quorum's `LogView`.
+
+    `on_error` is called when the disk fails.
+    """
 
     def __init__(
         self,
@@ -62,7 +66,7 @@ class LocalLog:
             on_failure=lambda _, error: on_error(error),
         )
         self.log.mark_dirty = self._writer.dirty
-        #: Called with the milliseconds that a slow sync has taken.
+        #: Called after a slow sync, with its duration in milliseconds.
         self.on_slow_sync: Callable[[int], None] = lambda _: None
         self._writer.syncer.on_slow = lambda took_ms: self.on_slow_sync(took_ms)
         self.snapshot_writer = SnapshotWriter(
@@ -71,17 +75,17 @@ class LocalLog:
 
     @property
     def start_offset(self) -> int:
-        """First offset that is still there."""
+        """The first offset that has not been deleted."""
         return self.log.log_start_offset
 
     @property
     def end_offset(self) -> int:
-        """Next offset to be written."""
+        """The offset that the next record will get."""
         return self.log.end_offset
 
     @property
     def last_epoch(self) -> int:
-        """Epoch of the last record, or of the snapshot below an empty log."""
+        """The epoch of the last record. For an empty log it is the snapshot's epoch, or else 0."""
         if self.log.latest_epoch >= 0:
             return self.log.latest_epoch
         latest = self.latest_snapshot
@@ -89,16 +93,16 @@ class LocalLog:
 
     @property
     def earliest_snapshot(self) -> OffsetAndEpoch | None:
-        """Oldest snapshot of the log."""
+        """The oldest snapshot, not counting the bootstrap snapshot that formatting writes."""
         return next((s.id for s in self.snapshots if s.id != BOOTSTRAP_SNAPSHOT), None)
 
     @property
     def latest_snapshot(self) -> OffsetAndEpoch | None:
-        """Newest snapshot."""
+        """The newest snapshot, if there is one."""
         return self.snapshots[-1].id if self.snapshots else None
 
     def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends, and that epoch."""
+        """The log's newest epoch that is not after `epoch`, and the offset at which it ends."""
         found, end = self.log.epochs.end_offset_for(epoch, self.log.end_offset)
         if found < 0:
             return OffsetAndEpoch(self.log.end_offset, self.last_epoch)
@@ -111,7 +115,7 @@ class LocalLog:
             self.history.feed(batch)
 
     async def flush(self) -> None:
-        """Return once all that is appended is durable. Raises StorageError."""
+        """Wait until everything appended so far is durable. Raises StorageError."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def done(error: StorageError | None) -> None:
@@ -126,15 +130,15 @@ class LocalLog:
         await future
 
     async def truncate(self, offset: int) -> None:
-        """Cut off what is not committed, durably. Raises StorageError, OSError."""
+        """Durably remove the records from `offset` on. Raises StorageError, OSError."""
         await self._exclusively(lambda: truncate_to(self.log, offset))
         self.history.truncate(self.log.end_offset)
 
     async def install(self, snapshot: OffsetAndEpoch, data: Buffer, members: Membership) -> None:
-        """Replace the log and all snapshots by the leader's. Raises StorageError, OSError.
+        """Replace the log and all snapshots by the leader's snapshot.
 
-        The new snapshot is durable first: after a crash it is ahead of the log, which is then
-        deleted.
+        The new snapshot is made durable first. After a crash in between, startup finds a snapshot
+        that is ahead of the log, and deletes the log. Raises StorageError, OSError.
         """
         disk, path = self._ports.disk, self.log.path
         unique = str(int.from_bytes(self._ports.random.bytes(8), "big"))
@@ -150,12 +154,15 @@ class LocalLog:
         self.history.restart(members)
 
     def checkpoint_soon(self) -> None:
-        """Schedule a checkpoint of the offset up to which the log is committed and durable."""
+        """Schedule a write of the `committed-offset` file, if the committed, durable end has moved.
+
+        The next start uses that file to notice lost records.
+        """
         if self._checkpoint is None and self._safe_offset > self._checkpointed:
             self._checkpoint = self._ports.clock.call_later(CHECKPOINT_DELAY_MS, self._write_offset)
 
     async def close(self) -> None:
-        """Leave the directory as after a clean stop, unless it has failed."""
+        """Flush the log as for a clean stop, unless it has failed, and close its files."""
         if self._checkpoint is not None:
             self._checkpoint.cancel()
         await self.snapshot_writer.pause()

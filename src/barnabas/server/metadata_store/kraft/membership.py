@@ -1,7 +1,7 @@
-"""The quorum's membership according to the log's control records: kraft.version and the voters
-(KIP-853).
+"""Tracks kraft.version and the voters through the log's control records (KIP-853).
 
-A voter set is in force from the moment it is appended, and is undone when the log is truncated.
+A voter set applies as soon as it is appended, without waiting for its commit. A truncation can
+therefore undo it, and so the history is kept and not only the latest set.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from barnabas.wire.messages.voters_record import VotersRecord
 
 
 class Membership(NamedTuple):
-    """kraft.version and the voters as of the record at `offset`.
+    """kraft.version and the voters, as of the control record at `offset`.
 
-    `record` is None under static voters. `offset` is -1 for what only the bootstrap snapshot says.
+    `record` is None with static voters. `offset` is -1 if no record of the log sets them, as when
+    they come from the bootstrap snapshot that formatting writes.
     """
 
     offset: int = -1
@@ -32,7 +33,7 @@ class Membership(NamedTuple):
     record: VotersRecord | None = None
 
     def voters(self, static: VoterSet) -> VoterSet:
-        """The voter set in force."""
+        """The voter set that applies: the one in the log, or else the `static` one."""
         if self.kraft_version == 0 or self.record is None:
             return static
         return VoterSet(
@@ -56,7 +57,7 @@ class Membership(NamedTuple):
 
 
 class MembershipHistory:
-    """Every membership from a snapshot on."""
+    """Each membership since a snapshot, in the order of the log."""
 
     __slots__ = ("_entries",)
 
@@ -65,16 +66,16 @@ class MembershipHistory:
 
     @property
     def latest(self) -> Membership:
-        """The one in force, committed or not."""
+        """The membership that applies now, whether or not it is committed."""
         return self._entries[-1]
 
     def below(self, end_offset: int) -> Membership:
-        """The one in force when the log ended at `end_offset`."""
+        """The membership that applied when the log ended at `end_offset`."""
         newest_first: Iterable[Membership] = reversed(self._entries)
         return next((m for m in newest_first if m.offset < end_offset), self._entries[0])
 
     def feed(self, batch: Buffer) -> None:
-        """Take a control batch that was appended. Raises MetadataError."""
+        """Record the changes in a control batch that was appended. Raises MetadataError."""
         try:
             for record in read_records(batch, 0, limit=BATCH_LIMIT):
                 match read_control(record):
@@ -89,9 +90,9 @@ class MembershipHistory:
             raise MetadataError(f"damaged control batch: {error}") from error
 
     def truncate(self, end_offset: int) -> None:
-        """The log ends at `end_offset` now."""
+        """Undo the changes from `end_offset` on, after the log was truncated there."""
         self._entries[1:] = [m for m in self._entries[1:] if m.offset < end_offset]
 
     def restart(self, first: Membership) -> None:
-        """A snapshot has replaced the log."""
+        """Start again from `first`, after a snapshot has replaced the log."""
         self._entries = [first]

@@ -1,6 +1,8 @@
-"""Files of `__cluster_metadata-0` other than its segments: quorum-state and snapshots.
+"""Reads and writes the files of `__cluster_metadata-0` other than its segments.
 
-Everything here blocks; run it on the executor. Every write is whole or not there after a crash.
+These are quorum-state (the epoch and the vote), committed-offset and the snapshots. A crash never
+leaves a partial write that is taken for a complete one. Every function here blocks, so run it on
+the executor.
 """
 
 from __future__ import annotations
@@ -28,29 +30,31 @@ CHECKPOINT = ".checkpoint"
 PART = ".checkpoint.part"
 MAX_QUORUM_STATE_BYTES = 1 << 20
 MAX_SNAPSHOT_BYTES = 1 << 30
-"""An image of some ten million partitions; a larger file is refused rather than read."""
+"""The largest snapshot that is read into memory, enough for some ten million partitions."""
 
 _COPY_BYTES = 1 << 20
 _OFFSET_TWICE = struct.Struct(">qq")
 _SNAPSHOT = re.compile(r"(\d{20})-(\d{10})\.checkpoint\Z")
 BOOTSTRAP_SNAPSHOT = OffsetAndEpoch(0, 0)
-"""The format command of a dynamic quorum leaves one with the voters, and without metadata."""
+"""The id of the snapshot that `barnabas format` writes for a dynamic quorum. It holds the first
+voters, and no metadata.
+"""
 
 
 class SnapshotFile(NamedTuple):
-    """A complete snapshot. `id.offset` is exclusive; `size` bytes."""
+    """A complete snapshot on disk: its exclusive end offset and epoch, and its size in bytes."""
 
     id: OffsetAndEpoch
     size: int
 
 
 def snapshot_name(snapshot: OffsetAndEpoch) -> str:
-    """`<20-digit end offset>-<10-digit epoch>.checkpoint`."""
+    """A snapshot's file name: `<20-digit end offset>-<10-digit epoch>.checkpoint`."""
     return f"{snapshot.offset:020d}-{snapshot.epoch:010d}{CHECKPOINT}"
 
 
 def read_quorum_state(disk: Disk, directory: str) -> ElectionState | None:
-    """None when there is none. Raises QuorumError, LogDamaged, OSError."""
+    """Read quorum-state; None if the file is missing. Raises QuorumError, LogDamaged, OSError."""
     data = read_file(disk, f"{directory}/{QUORUM_STATE}", MAX_QUORUM_STATE_BYTES)
     return None if data is None else decode_election(data)
 
@@ -62,16 +66,19 @@ def write_quorum_state(
     kraft_version: int,
     voter_ids: Iterable[int],
 ) -> None:
-    """Durable on return: a vote or an epoch must not be forgotten once it has been sent."""
+    """Replace quorum-state durably.
+
+    Once another node has seen a vote or an epoch, this node must not forget it in a crash.
+    """
     content = encode_election(state, kraft_version=kraft_version, voter_ids=list(voter_ids))
     replace_file(disk, f"{directory}/{QUORUM_STATE}", content)
 
 
 def read_committed_offset(disk: Disk, directory: str) -> int:
-    """An offset that the log has reached with committed, durable records; 0 when none is known.
+    """An offset below which this log once had committed, durable records; 0 if none is known.
 
-    Recovery cuts a log at the first bad batch. This offset distinguishes a damaged log from a torn
-    last write.
+    Recovery truncates a log at its first bad batch. If that leaves the log shorter than this
+    offset, the cause was damage and not just a torn last write.
     """
     path = f"{directory}/{COMMITTED_OFFSET}"
     if not disk.exists(path) or _size(disk, path) != _OFFSET_TWICE.size:
@@ -81,7 +88,11 @@ def read_committed_offset(disk: Disk, directory: str) -> int:
 
 
 def write_committed_offset(disk: Disk, directory: str, offset: int) -> None:
-    """Not synced: any older value is true as well, and a torn one is ignored."""
+    """Write the offset for `read_committed_offset`.
+
+    The file is not synced, because an older value is still true. The offset is stored twice, once
+    inverted, so that a torn write is recognised and ignored.
+    """
     file = disk.open(f"{directory}/{COMMITTED_OFFSET}", create=True)
     try:
         file.pwritev([_OFFSET_TWICE.pack(offset, ~offset)], 0)
@@ -90,7 +101,10 @@ def write_committed_offset(disk: Disk, directory: str, offset: int) -> None:
 
 
 def set_aside(disk: Disk, directory: str) -> str:
-    """Move all files but quorum-state into a subdirectory, and return its path."""
+    """Move a damaged log's files into a subdirectory, and return its path.
+
+    quorum-state stays, because the node must still remember its epoch and its vote.
+    """
     aside = f"{directory}/{DAMAGED_FILES}"
     disk.remove_tree(aside)
     disk.make_dirs(aside)
@@ -140,7 +154,7 @@ def tidy_snapshots(disk: Disk, directory: str) -> list[SnapshotFile]:
 
 
 def read_snapshot_file(disk: Disk, directory: str, snapshot: OffsetAndEpoch) -> bytes:
-    """The whole file. Raises LogDamaged beyond MAX_SNAPSHOT_BYTES, OSError."""
+    """Read a whole snapshot. Raises LogDamaged if it exceeds MAX_SNAPSHOT_BYTES, and OSError."""
     path = f"{directory}/{snapshot_name(snapshot)}"
     data = read_file(disk, path, MAX_SNAPSHOT_BYTES)
     if data is None:
@@ -151,7 +165,7 @@ def read_snapshot_file(disk: Disk, directory: str, snapshot: OffsetAndEpoch) -> 
 def read_snapshot_slice(
     disk: Disk, directory: str, snapshot: OffsetAndEpoch, position: int, max_bytes: int
 ) -> bytes:
-    """A part of a snapshot for a replica that loads it."""
+    """Read up to `max_bytes` of a snapshot from `position`, for a replica that downloads it."""
     file = disk.open(f"{directory}/{snapshot_name(snapshot)}")
     try:
         return file.pread(max_bytes, position)
@@ -162,10 +176,10 @@ def read_snapshot_slice(
 def write_snapshot_file(
     disk: Disk, directory: str, snapshot: OffsetAndEpoch, batches: Iterable[Buffer], unique: str
 ) -> SnapshotFile:
-    """Write a snapshot under a temporary name, sync it, then give it its name.
+    """Write a snapshot under a temporary name, sync it, rename it, and sync the directory.
 
-    Contents before name, name before directory: once `.checkpoint` is seen it is complete, and
-    once this returns it stays. Only then may the log before it be deleted.
+    In this order, a file named `.checkpoint` is always complete, and it survives a crash once this
+    function returns. Only then may the log that it covers be deleted.
     """
     final = f"{directory}/{snapshot_name(snapshot)}"
     part = f"{final.removesuffix(CHECKPOINT)}-{unique}{PART}"
@@ -183,7 +197,7 @@ def write_snapshot_file(
 
 
 def remove_snapshots(disk: Disk, directory: str, snapshots: Iterable[OffsetAndEpoch]) -> None:
-    """Delete snapshots; a crash in between leaves `.deleted` files, which the next start drops."""
+    """Delete snapshots. A crash may leave `.deleted` files, which the next start removes."""
     paths = [f"{directory}/{snapshot_name(snapshot)}" for snapshot in snapshots]
     for path in paths:
         if disk.exists(path):
@@ -193,9 +207,10 @@ def remove_snapshots(disk: Disk, directory: str, snapshots: Iterable[OffsetAndEp
 
 
 def drop_segments_behind(disk: Disk, directory: str) -> None:
-    """Remove every segment, because the newest snapshot is ahead of the log.
+    """Remove every segment of a log that the newest snapshot is ahead of.
 
-    Safe to repeat after an interruption: the snapshot stays ahead of what is left.
+    This is safe to repeat after a crash, because the snapshot is still ahead of the remaining
+    segments.
     """
     for name in reversed(disk.list_dir(directory)):
         if names.parse_file(name) is not None or name == names.LEADER_EPOCHS:

@@ -1,6 +1,11 @@
-"""Opening the metadata log: the image of the newest snapshot, and the batches after it.
+"""Opens the metadata log at startup: loads the newest snapshot, and reads the batches after it.
 
 Only a leader knows which of those batches are committed, so they are not applied here.
+
+This is also where a node finds out that it has lost records. Its earlier acknowledgements may have
+helped to commit them, so it could now elect a leader that lacks them. A node with an empty or
+damaged log is therefore marked `catching_up`, which stops it from voting until it has fetched the
+log again (see `raft.election`).
 """
 
 from __future__ import annotations
@@ -58,14 +63,20 @@ CHUNK_BYTES = 4 << 20
 
 
 class MetadataDamaged(MetadataError):
-    """Bytes are wrong or missing, as opposed to intact records that this node cannot run."""
+    """The log or a snapshot has wrong or missing bytes.
+
+    A plain MetadataError means instead that intact records cannot be applied by this node.
+    """
 
 
 class LoadedLog:
-    """What was found on disk. `image` is of the newest snapshot, `tail` the log after it.
+    """The contents of the metadata directory at startup.
 
-    `bootstrap`: first records of a cluster that Kafka 4.4 keeps in the bootstrap snapshot. `damage`
-    says what was lost, if anything. The log is known to be committed below `committed`.
+    - `image`: the image of the newest snapshot.
+    - `tail`: the batches after that snapshot.
+    - `bootstrap`: a new cluster's first records, which Kafka 4.4 keeps in the bootstrap snapshot.
+    - `damage`: a description of what was lost, or "".
+    - `committed`: the offset below which the log is known to be committed.
     """
 
     def __init__(self, log: Log, snapshots: list[SnapshotFile], static_voters: VoterSet) -> None:
@@ -82,15 +93,15 @@ class LoadedLog:
 
 
 def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -> LoadedLog:
-    """Open the directory (made when absent). Blocks: run it on the executor.
+    """Open the metadata directory, creating it if needed. This blocks, so run it on the executor.
 
-    A damaged log is set aside where the configuration names other nodes to fetch it from. Raises
-    MetadataError, QuorumError, LogDamaged, OSError.
+    If the configuration names other nodes to fetch from, a damaged log is moved aside and replaced
+    by an empty one. Raises MetadataError, QuorumError, LogDamaged, OSError.
     """
     disk, directory = pool.disk, settings.directory
     if not disk.exists(directory):
         disk.make_dirs(directory)
-        # The directory's own name must survive a crash as well as what will be in it.
+        # Sync the parent, so that the new directory survives a crash along with its files.
         disk.sync_dir(directory.rpartition("/")[0])
     static = _static_voters(settings, disk)
     others = settings.names_others and not static.is_only(settings.quorum.own)
@@ -104,7 +115,8 @@ def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -
         if not others:
             raise
         election = (election or ElectionState(0))._replace(catching_up=DAMAGED)
-        # Write the mark first, so that whatever a crash leaves of the log is never trusted.
+        # Persist `catching_up` before the files are moved. A crash in between could otherwise leave
+        # a partial log that looks intact.
         write_quorum_state(disk, directory, election, 1, ())
         aside = set_aside(disk, directory)
         loaded = _load(settings, pool, ports, static)
@@ -120,7 +132,7 @@ def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -
 
 
 def read_image(data: Buffer, snapshot: OffsetAndEpoch) -> tuple[MetadataImage, Membership]:
-    """What a snapshot holds. Raises MetadataDamaged, MetadataError."""
+    """The image and the membership in a snapshot. Raises MetadataDamaged, MetadataError."""
     _check_snapshot(data)
     delta = MetadataDelta(MetadataImage.empty())
     content = read_snapshot(data, delta.replay)
@@ -130,7 +142,10 @@ def read_image(data: Buffer, snapshot: OffsetAndEpoch) -> tuple[MetadataImage, M
 
 
 def _static_voters(settings: MetadataLogSettings, disk: Disk) -> VoterSet:
-    """Without configured voters, a node that was its own static quorum remains that."""
+    """The static voters: the configured ones, if there are any.
+
+    Otherwise a controller stays a static quorum of one if its quorum-state says that it was.
+    """
     if settings.voters.voters or not settings.controller:
         return settings.voters
     state = read_file(disk, f"{settings.directory}/{QUORUM_STATE}", MAX_QUORUM_STATE_BYTES)
@@ -141,8 +156,11 @@ def _static_voters(settings: MetadataLogSettings, disk: Disk) -> VoterSet:
 def _load_checked(
     settings: MetadataLogSettings, pool: FilePool, ports: Ports, static: VoterSet
 ) -> LoadedLog:
-    """The marker of a clean stop is outside this directory, which may be a backup of a running node.
-    Its epoch checkpoint then lags behind the log, and recovery rebuilds it."""
+    """Load the log, and load it again with recovery if it was not stopped cleanly after all.
+
+    The marker of a clean stop is outside this directory, and the directory may be a backup of a
+    running node. Its epoch checkpoint then lags behind the log, and recovery rebuilds it.
+    """
     loaded = _load(settings, pool, ports, static)
     if settings.clean and _epochs_lag(loaded):
         return _load(settings._replace(clean=False), pool, ports, static)
@@ -204,18 +222,22 @@ def _load(
 
 
 def _replaces(snapshot: OffsetAndEpoch, log: Log) -> bool:
-    """Whether the log is not the one that the snapshot belongs to, or ends before it."""
+    """Whether the log must be dropped, because it ends before the snapshot or disagrees with it."""
     if snapshot.offset > log.end_offset:
         return True
     if snapshot.offset > log.log_start_offset:
-        # No epoch is known there when retention has moved the log's start up to the snapshot.
+        # NO_EPOCH is no mismatch: the epoch is unknown if retention has moved the log's start up to
+        # the snapshot.
         return log.epochs.epoch_for_offset(snapshot.offset - 1) not in (snapshot.epoch, NO_EPOCH)
-    # An empty log may have kept the epochs of its predecessor.
+    # An empty log may still have the epoch checkpoint of the log that the snapshot replaced.
     return snapshot.offset == log.end_offset and len(log.epochs) > 0
 
 
 def _check_epochs(loaded: LoadedLog, election: ElectionState) -> None:
-    """The checksum of a batch does not cover its epoch, by which logs are compared."""
+    """Raise MetadataDamaged if a batch's epoch disagrees with quorum-state or the epoch checkpoint.
+
+    Logs are compared by their epochs, but the checksum of a batch does not cover its epoch.
+    """
     epochs = loaded.log.epochs
     for _, header in loaded.tail:
         offset, epoch = header.base_offset, header.leader_epoch
@@ -258,9 +280,9 @@ def _check_snapshot(data: Buffer) -> None:
 def read_log(
     disk: Disk, segments: list[Segment], start: int
 ) -> Iterator[tuple[bytes, int, BatchHeader]]:
-    """(buffer, position, header) of each batch at or above offset `start`, checksums verified.
+    """Yield (buffer, position, header) for each batch from offset `start` on.
 
-    Raises MetadataDamaged for a damaged batch, OSError.
+    Checksums are verified. Raises MetadataDamaged for a damaged batch, and OSError.
     """
     for at, segment in enumerate(segments):
         if at + 1 < len(segments) and segments[at + 1].base_offset <= start:
@@ -281,7 +303,10 @@ def read_log(
 
 
 def _chunks(file: File, path: str) -> Iterator[tuple[bytes, int, BatchHeader, int]]:
-    """Batches of a file in order; memory stays within a few megabytes."""
+    """Yield the batches of a file in order, reading a few megabytes at a time.
+
+    Each item is (buffer, position in the buffer, header, position of the buffer in the file).
+    """
     position, size, chunk = 0, file.size(), CHUNK_BYTES
     while position < size:
         data = file.pread(chunk, position)

@@ -1,8 +1,20 @@
-"""`MetadataLog`: the KRaft `MetadataStore`. It connects the quorum, the local log and the fold.
+"""`MetadataLog`: the KRaft implementation of `MetadataStore`.
 
-`QuorumDriver` runs the quorum's state machine and hands its effects to this class. `QuorumClient`
-and `QuorumFetcher` talk to other nodes; `reads` and `voter_changes` answer them. All methods run on
-the event loop.
+It connects the Raft state machine, the log on disk (`LocalLog`) and the replay into images
+(`MetadataFold`). `QuorumDriver` runs the state machine and passes its effects to this class.
+`QuorumClient` and `QuorumFetcher` send requests to other nodes. `reads` and `voter_changes` serve
+other nodes' requests. All methods run on the event loop.
+
+A change takes this path on the active controller:
+
+1. `submit` has the fold make a batch, and `append_own` appends it to the local log.
+2. Followers fetch the batch as soon as it is written, while the leader syncs it.
+3. The leader's sync (`_log_progress`) and each follower's next fetch reach the state machine as
+   events. Once a majority has synced the batch, the high watermark moves.
+4. `high_watermark_moved` has the fold publish the new image, and `submit` returns.
+
+A follower gets the batch through `append`, and publishes it when a later fetch response carries the
+new high watermark.
 """
 
 from __future__ import annotations
@@ -77,14 +89,17 @@ T = TypeVar("T")
 DRAIN_S = 0.5
 """How long a leader that resigns waits for its last records to be committed."""
 EPOCH_SKIP = 500
-"""See `QuorumSettings.epoch_skip`, which is between this and twice this."""
+"""The least value of `QuorumSettings.epoch_skip`, which is drawn at random up to twice this."""
 SYNC_CHECK_MS = 250
 STALLED_SYNC_TIMEOUTS = 2
 """A leader resigns when its log has not been synced for this many fetch timeouts."""
 
 
 class MetadataLog:
-    """See the module. `on_failed(error)` is called once if the metadata log fails."""
+    """Keeps the metadata in a Raft quorum.
+
+    `on_failed(error)` is called once if the metadata log fails.
+    """
 
     def __init__(
         self,
@@ -96,9 +111,10 @@ class MetadataLog:
         self.settings = settings
         self.controller = ActiveController()
         self.admit: Callable[[MetadataImage, MetadataImage], None] = lambda _old, _new: None
-        #: Sees the voters before any is contacted. It may raise, or give addresses that replace theirs.
+        #: A hook that checks the voters at startup, before any is contacted. It may raise, or
+        #: return a map from their addresses to replacements.
         self.check_voters: Callable[[VoterSet], Mapping[Address, Address]] = lambda _: {}
-        #: The node replaces this by its own before `start`.
+        #: The node replaces this with its shared instance before `start`.
         self.slowness = Slowness(ports.clock)
         self._ports = ports
         self._clock = ports.clock
@@ -131,17 +147,17 @@ class MetadataLog:
 
     @property
     def high_watermark(self) -> int:
-        """End of what this node knows to be committed."""
+        """The end offset of the records that this node knows to be committed."""
         return self._local.log.high_watermark if self._opened else 0
 
     @property
     def end_offset(self) -> int:
-        """End of what is appended."""
+        """The end offset of the local log, including uncommitted records."""
         return self._local.end_offset if self._opened else 0
 
     @property
     def leader_id(self) -> int:
-        """The quorum's leader, -1 when not known."""
+        """The id of the quorum's leader; -1 if it is not known."""
         return self._leader.leader_id
 
     @property
@@ -151,7 +167,7 @@ class MetadataLog:
 
     @property
     def voters(self) -> VoterSet:
-        """The voters in force."""
+        """The current voters, including a change that is not committed yet."""
         return self._node.voters if self._opened else self.settings.voters
 
     @property
@@ -172,36 +188,40 @@ class MetadataLog:
         return Quorum(self._local.history.latest.kraft_version, self.voter_changes.named_voters())
 
     def certain_lead_ms(self) -> int | None:
-        """See `MetadataStore`. A voter that has fetched refuses pre-votes for a fetch timeout."""
+        """For how many milliseconds no other leader can be elected; None for a sole voter.
+
+        A voter refuses pre-votes for a fetch timeout after each fetch. So the time counts from when
+        a majority last fetched.
+        """
         if self.voters.is_only(self._node.own):
             return None
         silent_ms = self._clock.monotonic_ms() - self._driver.confirmed_ms
         return max(0, self.settings.quorum.fetch_timeout_ms - silent_ms)
 
     def certain_session_ms(self) -> int | None:
-        """See `MetadataStore`."""
+        """Always None: a KRaft node has no ZooKeeper session."""
         return None
 
     def contradicts(self, offset: int, epoch: int) -> bool:
-        """See `MetadataStore`."""
+        """Whether the local log has a record of another epoch at `offset`."""
         found = self._local.log.epochs.epoch_for_offset(offset)
         return min(found, epoch) >= 0 and found != epoch
 
     def held_at_start(self, offset: int, epoch: int) -> bool:
-        """See `MetadataStore`."""
+        """Whether this node is a voter, and had the record at `offset` in `epoch` when it started."""
         epochs, end = self._at_start
         return self._node.is_voter and offset < end and epochs.epoch_for_offset(offset) == epoch
 
     def subscribe(self, publisher: Publisher) -> None:
-        """See `MetadataStore`."""
+        """Call `publisher` with each committed change of the image."""
         self._publishers.append(publisher)
 
     def on_controller_change(self, callback: Callable[[ActiveController], None]) -> None:
-        """See `MetadataStore`."""
+        """Call `callback` whenever `controller` changes."""
         self._watchers.append(callback)
 
     def advertise(self, endpoints: Sequence[Endpoint]) -> None:
-        """See `MetadataStore`."""
+        """Set this node's controller endpoints, and report them to the quorum's leader."""
         listener = self.settings.network.listener
         self._endpoints = tuple(sorted(endpoints, key=lambda e: e.listener != listener))
         if self._opened:
@@ -211,7 +231,10 @@ class MetadataLog:
     # Lifecycle
 
     async def start(self) -> None:
-        """See `MetadataStore`. Raises MetadataError, QuorumError, LogDamaged, StorageError, OSError."""
+        """Load the log and join the quorum. A sole voter also waits until it is active.
+
+        Raises MetadataError, QuorumError, LogDamaged, StorageError, OSError.
+        """
         pool = FilePool(self._ports.disk, MIN_LIMIT)
         loaded = await self._executor.run(lambda: load_metadata(self.settings, pool, self._ports))
         if loaded.damage:
@@ -233,7 +256,7 @@ class MetadataLog:
             await self.caught_up()
 
     async def caught_up(self) -> None:
-        """See `MetadataStore`."""
+        """Wait until the first image is published. See `MetadataStore.caught_up`."""
         await self._fold.caught_up()
 
     async def submit(
@@ -243,17 +266,21 @@ class MetadataLog:
         *,
         urgent: bool = False,
     ) -> T:
-        """See `MetadataStore`. A batch over 8 MiB is a POLICY_VIOLATION."""
+        """Make a decision and wait for its commit. See `MetadataStore.submit`.
+
+        A change that needs a batch of over 8 MiB raises KafkaError POLICY_VIOLATION.
+        """
         if not self._opened or self._stopped:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
         return await self._fold.submit(decide, pace, urgent=urgent)
 
     async def resign(self) -> None:
-        """See `MetadataStore`."""
+        """Give up the leadership before a clean stop, and wait briefly for a successor."""
         if not self._opened or self._node.retired or self.voters.is_only(self._node.own):
             return
         self._node.retired = True
-        # Then a follower's log is as long as this one, and it gets this node's vote.
+        # Let the last records commit first. A follower's log is then as long as this one, so this
+        # node can vote for that follower.
         with suppress(TimeoutError, KafkaError, StorageError):
             async with asyncio.timeout(DRAIN_S):
                 await self._fold.settled()
@@ -267,7 +294,7 @@ class MetadataLog:
                     await self._change()
 
     async def stop(self) -> None:
-        """Make everything durable and leave the directory as after a clean stop."""
+        """Leave the quorum, sync the log, and close it so that the next start needs no recovery."""
         if self._stopped or not self._opened:
             return
         self._stopped = True
@@ -342,10 +369,10 @@ class MetadataLog:
         self._fetcher.close()
         self._changed.set()
 
-    # `QuorumSink`
+    # The effects that the driver delegates (`QuorumSink`)
 
     def became_leader(self, effect: BecameLeader) -> None:
-        """Open the epoch in the log."""
+        """Start the new epoch by appending its LeaderChange batch."""
         change = LeaderChangeMessage(
             leader_id=self._node.own.id,
             voters=[ChangeVoter(voter_id=v) for v in effect.voters],
@@ -353,7 +380,8 @@ class MetadataLog:
         )
         messages: list[tuple[ControlType, Message]] = [(ControlType.LEADER_CHANGE, change)]
         if self._membership.offset < 0:
-            # So far only the bootstrap snapshot knows the voters, and that is never fetched.
+            # So far the voters are only in the bootstrap snapshot, which no replica fetches. Write
+            # them to the log, so that every replica learns them.
             messages += self._membership.control_records()
         batch = build_control(
             messages, self._clock.wall_ms(), base_offset=self.end_offset, leader_epoch=effect.epoch
@@ -363,7 +391,7 @@ class MetadataLog:
         self._watch_sync()
 
     def leader_changed(self, effect: LeaderChanged) -> None:
-        """Another leader, or none known."""
+        """Step down, redirect fetches and notify watchers when the leader or the epoch changes."""
         former, self._leader = self._leader, effect
         if (former.leader_id, former.epoch) != (effect.leader_id, effect.epoch):
             self._fold.step_down()
@@ -386,7 +414,7 @@ class MetadataLog:
         self._client.send(effect)
 
     def append(self, effect: Append) -> None:
-        """Append batches that the fold has not made."""
+        """Append batches that the fold has not made: a leader's, or this node's LeaderChange batch."""
         for batch, header in effect.batches:
             self._local.append(batch, header)
             self._fold.appended(batch, header)
@@ -397,17 +425,17 @@ class MetadataLog:
         self._fetcher.offered = effect.snapshot
 
     def rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:
-        """Cut or replace the log."""
+        """Truncate the log or install a snapshot in a task, and call `done` when that has finished."""
         self._rewriting = self._spawn(self._rewrite(effect, done))
 
     def quorum_failed(self, error: BaseException) -> None:
-        """quorum-state cannot be written, or the rules are broken."""
+        """Fail the store, because quorum-state cannot be written or a Raft invariant is broken."""
         self.fail(error)
 
-    # `FoldOwner`
+    # The fold's callbacks (`FoldOwner`)
 
     def append_own(self, batch: bytearray, header: BatchHeader) -> None:
-        """Append a batch of the active controller."""
+        """Append a batch of the active controller. Raises KafkaError if it no longer leads."""
         role = self._node.role
         if not isinstance(role, Leader) or role.epoch != header.leader_epoch:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
@@ -418,18 +446,22 @@ class MetadataLog:
         self._watch_sync()
 
     def applied(self, image: MetadataImage, nbytes: int, *, whole: bool) -> None:
-        """A snapshot may be due."""
+        """Count the applied bytes, and start a snapshot if one is due and no transaction is open."""
         self._local.snapshot_writer.committed(nbytes)
         if whole:
             self._local.snapshot_writer.maybe_start(image)
 
     def activated(self) -> None:
-        """This node is the active controller now."""
+        """Notify the watchers that this node has become the active controller."""
         self._announce()
 
     # Internals
 
     def _announce(self) -> None:
+        """Update `controller` and notify its watchers.
+
+        This node is named only once it is active, and another node only if it has an endpoint.
+        """
         leader_id, epoch, endpoints = self._leader
         if leader_id == self._node.own.id and not self.active:
             leader_id = NO_NODE
@@ -444,7 +476,10 @@ class MetadataLog:
                 watcher(self.controller)
 
     def _watch_sync(self, stalled_ms: int = 0) -> None:
-        """A leader whose disk hangs still answers fetches, so no follower would replace it."""
+        """Make this leader resign if a sync of its log does not complete for too long.
+
+        A leader whose disk hangs still responds to fetches, so no follower would replace it.
+        """
         own = self._local.log
         if self._sync_watch is not None or len(self.voters.voters) < 2:
             return
@@ -474,6 +509,7 @@ class MetadataLog:
         await self._changed.wait()
 
     def _note_voters(self) -> None:
+        """Report a changed voter set to the state machine, ahead of any event that is waiting."""
         latest = self._local.history.latest
         if latest is not self._membership:
             self._membership = latest
@@ -484,6 +520,7 @@ class MetadataLog:
     async def _offer_snapshot(
         self, epoch: int, log_end: OffsetAndEpoch, snapshot: OffsetAndEpoch, data: bytearray
     ) -> None:
+        """Decode a downloaded snapshot, and let the state machine decide whether to install it."""
         try:
             image, members = await self._ports.executor.run(lambda: read_image(data, snapshot))
         except MetadataDamaged as error:
@@ -512,7 +549,7 @@ class MetadataLog:
         done()
 
     async def _note_truncation(self, offset: int) -> None:
-        """Log the range, and keep a copy of the log if any of it was committed."""
+        """Log a truncation, and first keep a copy of the log if it removes committed records."""
         text = "the metadata log is truncated: its leader lacks the offsets from %d to %d"
         if offset >= self._once_committed:
             log.info(text, offset, self.end_offset - 1)
@@ -530,6 +567,7 @@ class MetadataLog:
         )
 
     def _log_progress(self) -> None:
+        """Report the log's durable end to the state machine, and wake the fetches that wait."""
         own = self._local.log
         if own.offline is not None:
             self.fail(own.offline)

@@ -1,4 +1,8 @@
-"""What the controller listener reads of the metadata log: Fetch, FetchSnapshot, DescribeQuorum."""
+"""Serves other nodes' requests for the metadata log: Fetch, FetchSnapshot and DescribeQuorum.
+
+It also passes the election requests to the Raft state machine. A fetch with nothing to return is
+*parked*: its handler waits until the log, the high watermark or the leader changes.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +42,12 @@ MAX_READ_BYTES = 8 << 20
 
 
 class FetchAnswer(NamedTuple):
-    """The fetch response for the metadata partition; `verdict` has the leader and its endpoints.
+    """The result of one fetch of the metadata partition.
 
-    `parkable`: there is nothing to send yet. Wait for `MetadataReads.watch` or max.wait, then fetch
-    again. If nothing arrives, send this response.
+    `verdict` has the leader and its endpoints. If `parkable` is true, there is nothing to send yet.
+    The handler should wait for `MetadataReads.watch` or the request's maximum wait, and then fetch
+    again. If nothing arrives, it sends this response. `progress` identifies the state of the log at
+    the time of the fetch, so that `watch` misses no change.
     """
 
     partition: fetch_response.PartitionData
@@ -72,18 +78,18 @@ class MetadataReads:
             self._parked[wake] = answer.progress
 
     def unwatch(self, wake: Callable[[], None]) -> None:
-        """Forget `wake`; harmless after it was called."""
+        """Cancel a `watch`. This does nothing if `wake` has been called already."""
         self._parked.pop(wake, None)
 
     def wake(self) -> None:
-        """The log, the high watermark or the leader may have changed."""
+        """Wake the parked fetches if the log, the high watermark or the epoch has changed."""
         progress = self._progress() if self._parked else ()
         for wake in [w for w, seen in self._parked.items() if self._closed or seen != progress]:
             del self._parked[wake]
             wake()
 
     def close(self) -> None:
-        """Refuse all requests from now on, those that wait included."""
+        """Refuse all further requests, and those that are waiting."""
         self._closed = True
         self.wake()
         for future in list(self._asking):
@@ -101,10 +107,10 @@ class MetadataReads:
     async def fetch(
         self, replica: ReplicaKey, request: fetch_request.FetchPartition, max_bytes: int
     ) -> FetchAnswer:
-        """Answer one Fetch of the metadata partition (KIP-595).
+        """Serve one Fetch of the metadata partition (KIP-595).
 
-        `max_bytes` bounds the records, but a first batch comes whole; negative means -1. Raises
-        KafkaError, StorageError, OSError.
+        `max_bytes` limits the records, but the first batch is returned even if it is larger. All
+        negative values mean the same as -1. Raises KafkaError, StorageError, OSError.
         """
         progress = self._progress()
         verdict = await self._ask(
@@ -140,7 +146,8 @@ class MetadataReads:
         parkable = (
             verdict.readable
             and not partition.records
-            # From version 18 a replica says what high watermark it knows (KIP-1166).
+            # From version 18 a replica sends the high watermark that it knows (KIP-1166). If that
+            # is behind, respond immediately so that the replica learns of the commit.
             and request.high_watermark >= verdict.high_watermark
         )
         return FetchAnswer(partition, verdict, parkable, progress)
@@ -151,7 +158,7 @@ class MetadataReads:
         request: fetch_snapshot_request.PartitionSnapshot,
         max_bytes: int,
     ) -> fetch_snapshot_response.PartitionSnapshot:
-        """A part of a snapshot (KIP-630). Raises OSError."""
+        """Serve one FetchSnapshot request with a part of a snapshot (KIP-630). Raises OSError."""
         node = self._driver.node
         view = node.leader_view()
         answer = fetch_snapshot_response.PartitionSnapshot(index=METADATA_PARTITION)
@@ -174,7 +181,7 @@ class MetadataReads:
             answer.unaligned_records = await self._executor.run(
                 lambda: read_snapshot_slice(self._disk, directory, snapshot, position, limit)
             )
-        except FileNotFoundError:  # a newer one has replaced it meanwhile
+        except FileNotFoundError:  # retention has deleted the snapshot in the meantime
             answer.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
             return answer
         answer.snapshot_id.end_offset = snapshot.offset
@@ -186,13 +193,13 @@ class MetadataReads:
         return answer
 
     async def answer(self, make_event: Callable[[int], Event]) -> Message:
-        """Let the quorum answer a Vote, BeginQuorumEpoch or EndQuorumEpoch request."""
+        """Get the state machine's response to a Vote, BeginQuorumEpoch or EndQuorumEpoch."""
         response = await self._asked(make_event)
         assert isinstance(response, Message)
         return response
 
     def describe_quorum(self) -> describe_quorum_response.DescribeQuorumResponse:
-        """The answer to DescribeQuorum for the metadata partition, for all versions."""
+        """Build the DescribeQuorum response for the metadata partition, for any request version."""
         node = self._driver.node
         role = node.role
         partition = describe_quorum_response.PartitionData(partition_index=METADATA_PARTITION)
@@ -230,8 +237,11 @@ class MetadataReads:
         return response
 
     async def _read(self, offset: int, max_bytes: int, verdict: FetchVerdict) -> bytes:
-        """Read records. Empty once another epoch has begun, whose leader may have truncated the
-        log."""
+        """Read records from `offset`, up to the written end of the log, synced or not.
+
+        Returns nothing if the epoch has changed since `verdict`. A new leader may have had this log
+        truncated, and the verdict would then not hold for the records.
+        """
         node, upper = self._driver.node, self._log.written_offset
         if offset >= upper or node.epoch != verdict.leader_epoch:
             return b""

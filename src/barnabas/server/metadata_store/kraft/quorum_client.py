@@ -1,5 +1,8 @@
-"""Sends Vote, BeginQuorumEpoch and EndQuorumEpoch to other voters and feeds back their
-responses."""
+"""Sends Vote, BeginQuorumEpoch and EndQuorumEpoch to other voters.
+
+Each response is fed to the state machine as an event. A failure is fed as `RequestFailed` after a
+backoff, and the state machine decides whether to send the request again.
+"""
 
 from __future__ import annotations
 
@@ -42,14 +45,20 @@ RETRY_MS = 50
 
 
 async def call(peer: Peer, request: Message, response: type[Response], timeout_ms: int) -> Response:
-    """One attempt, connecting included, within `timeout_ms`. Raises one of `NO_ANSWER`."""
+    """Connect and send one request, without retries. Raises one of `NO_ANSWER`.
+
+    Connecting and the request each get `timeout_ms`.
+    """
     async with asyncio.timeout(timeout_ms / 1000):
         await peer.connect()
     return await peer.request(request, response, timeout_ms=timeout_ms)
 
 
 class QuorumClient:
-    """One request at a time per voter; a newer one replaces one that still waits for its turn."""
+    """Keeps a connection to each other voter, with at most one request in flight on it.
+
+    At most one more request is queued. A newer one replaces it, because the older one is outdated.
+    """
 
     def __init__(
         self, driver: QuorumDriver, connector: Connector, settings: NetworkSettings, spawn: Spawn
@@ -95,7 +104,10 @@ class QuorumClient:
         self._sending.discard(voter_id)
 
     async def _exchange(self, peer: Peer, voter_id: int, request: Message) -> tuple[Event, bool]:
-        """The response as an event, and whether a retry would be pointless."""
+        """Send a request. Returns its response as an event, and whether the response is final.
+
+        Only a refused pre-vote is not final, because the voter may grant it when asked again.
+        """
         timeout_ms = self._settings.request_timeout_ms + self._driver.slowness.grace_ms
         if isinstance(request, BeginQuorumEpochRequest):
             begun = await call(peer, request, BeginQuorumEpochResponse, timeout_ms)

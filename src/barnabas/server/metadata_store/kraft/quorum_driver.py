@@ -1,7 +1,25 @@
-"""Executes the effects of a `QuorumNode` in order: timers, quorum-state, responses.
+"""`QuorumDriver`: feeds events to a `QuorumNode`, and carries out its effects in order.
 
-Runs on the event loop. While quorum-state is being written or the log truncated, later effects and
-new events wait, because they may only happen once that change is durable.
+The driver runs on the event loop, and has one queue of events and one of effects. It takes the next
+event only when all effects of the previous one are done. It handles timers, quorum-state and
+responses itself, and delegates the other effects to a `QuorumSink`.
+
+| state   | field      | entered by                               | left when             |
+|---------|------------|------------------------------------------|-----------------------|
+| running | neither    | construction, or the end of a write      |                       |
+| storing | `_storing` | `Persist`, `Truncate`, `InstallSnapshot` | the change is durable |
+| stopped | `_stopped` | `stop`, a failed write, or an exception  | never                 |
+
+While it is storing, both queues wait. This is how the shell keeps Raft's rule that a node persists
+before it sends. The state machine emits `Persist` ahead of the request or response that reveals a
+new epoch or vote, so that message cannot leave until the write is durable. Events wait too, because
+the node's state in memory is ahead of its disk, and their responses would reveal it.
+
+A failed write stops the driver for good. So does an exception from the state machine, which may
+then be half updated.
+
+An effect can cause a new event, as when an append changes the voters. Such an event is queued, so
+`QuorumNode.step` is never re-entered.
 """
 
 from __future__ import annotations
@@ -43,13 +61,13 @@ class QuorumSink(Protocol):
     """The effects that the driver delegates to the metadata log."""
 
     def became_leader(self, effect: BecameLeader) -> None:
-        """Append the LeaderChange batch."""
+        """Append the LeaderChange batch that starts this node's epoch."""
 
     def leader_changed(self, effect: LeaderChanged) -> None:
-        """Another leader, or none."""
+        """Take note of a new leader or epoch, or that no leader is known."""
 
     def high_watermark_moved(self, effect: HighWatermark) -> None:
-        """More is committed."""
+        """Apply the records that have become committed."""
 
     def send(self, effect: Send) -> None:
         """Send a request to another voter."""
@@ -61,14 +79,17 @@ class QuorumSink(Protocol):
         """Fetch a snapshot."""
 
     def rewrite(self, effect: Truncate | InstallSnapshot, done: Callable[[], None]) -> None:
-        """Cut or replace the log; call `done` later, when that is durable."""
+        """Truncate the log or replace it by a snapshot. Call `done` later, once that is durable."""
 
     def quorum_failed(self, error: BaseException) -> None:
-        """quorum-state could not be written, or the quorum's rules are broken: stop."""
+        """Stop the store, because quorum-state cannot be written or a Raft invariant is broken."""
 
 
 class QuorumDriver:
-    """`store(election)` writes quorum-state durably; it runs on the executor."""
+    """Runs one `QuorumNode`. The module's docstring explains the order of its work.
+
+    `store(election)` must write quorum-state durably. It is called on the executor.
+    """
 
     def __init__(
         self,
@@ -83,7 +104,7 @@ class QuorumDriver:
     ) -> None:
         self.node = node
         self.slowness = slowness or Slowness(clock)
-        #: When this leader last knew that a majority follows it, by the monotonic clock.
+        #: When this leader last knew that a majority was following it, on the monotonic clock.
         self.confirmed_ms = 0
         self._sink = sink
         self._store = store
@@ -103,33 +124,36 @@ class QuorumDriver:
 
     @property
     def busy(self) -> bool:
-        """Whether the node's state is not yet durable, and so must not be acted on."""
+        """Whether a write is in progress, so that the node's state must not be sent yet."""
         return self._storing
 
     async def changed(self) -> None:
-        """Return after the node's role or its durable end has changed, or a write has ended."""
+        """Wait until the role changes, a write finishes, or a non-leader's durable offset moves."""
         self._changed.clear()
         await self._changed.wait()
 
     async def drained(self) -> None:
-        """Return when nothing is being written."""
+        """Wait until no write is in progress."""
         while self._storing:
             await self.changed()
 
     def feed_first(self, event: Event) -> None:
-        """Queue an event ahead of the waiting ones, whose handling depends on it."""
+        """Queue an event ahead of the waiting ones, which must not be handled on the old state."""
         if not self._stopped:
             self._events.appendleft(event)
             self._pump()
 
     def feed(self, event: Event) -> None:
-        """Queue an event. It is handled at once unless earlier work is pending."""
+        """Queue an event. It is handled before this call returns, unless earlier work is pending."""
         if not self._stopped:
             self._events.append(event)
             self._pump()
 
     def ask(self, make_event: Callable[[int], Event], answer: Answer) -> None:
-        """Feed a request event. `make_event` gets the token that identifies its response."""
+        """Feed a request from another node, and call `answer` with the response.
+
+        `make_event` builds the event from the token that links the response to the request.
+        """
         self._next_token += 1
         self._answers[self._next_token] = answer
         self.feed(make_event(self._next_token))
@@ -144,6 +168,7 @@ class QuorumDriver:
         self._effects.clear()
 
     def _pump(self) -> None:
+        """Work through the effects and events, until none is left or a write has to finish first."""
         if self._pumping:
             return
         self._pumping = True
@@ -231,7 +256,10 @@ class QuorumDriver:
         self._timers[effect.timer] = start(delay, expired)
 
     def _judges_peers(self, timer: Timer) -> bool:
-        """Whether the timer's expiry takes other voters' silence for their death."""
+        """Whether the timer's expiry means that other voters are presumed dead for their silence.
+
+        Such timers are lengthened while this machine is slow (see `slowness`).
+        """
         role = self.node.role
         if timer is Timer.FETCH:
             return not (isinstance(role, Follower) and role.suspected)
@@ -241,10 +269,10 @@ class QuorumDriver:
 
 
 def _coalesce(effects: list[Effect]) -> list[Effect]:
-    """Drop a Persist that another one of the same step follows before anything depends on it.
+    """Drop each `Persist` that a later one of the same step supersedes before anything needs it.
 
-    A sole voter passes through three roles at its start; only the last need be written, because
-    nothing in between leaves the node.
+    A sole voter passes through three roles at startup. Only the last has to be written, because no
+    message leaves the node in between.
     """
     kept: list[Effect] = []
     superseded = False

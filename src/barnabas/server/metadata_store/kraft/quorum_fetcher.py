@@ -1,4 +1,16 @@
-"""The fetch loop of followers and observers: finds the leader, fetches its log and its snapshots."""
+"""The fetch loop of followers and observers: finds the leader, and fetches its log and snapshots.
+
+The loop sends one request at a time, and feeds each response to the Raft state machine. It pauses
+while this node leads or stands for election.
+
+The leader takes a fetch as proof that this node has synced everything below the fetch offset, and
+commits records on that proof. So the loop sends no fetch while the log has unsynced records, or
+while quorum-state is being written.
+
+If no leader is known, or the leader fails to respond, the loop sends its fetches to the other
+voters and the bootstrap servers in rotation. Their error responses name the leader if they know it.
+The last problem with each address is kept, for a periodic warning to the operator.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +49,9 @@ log = logging.getLogger("barnabas.quorum")
 
 Response = TypeVar("Response", bound=Message)
 Install = Callable[[int, OffsetAndEpoch, OffsetAndEpoch, bytearray], Awaitable[None]]
-"""Takes the epoch and the log end at which a snapshot was offered, its id and its bytes."""
+"""A callback that installs a downloaded snapshot. It gets the epoch and the log end at which the
+leader offered the snapshot, then the snapshot's id and its bytes.
+"""
 
 MAX_WAIT_MS = 500
 MAX_BACKOFF_MS = 250
@@ -64,7 +78,7 @@ FOUNDING = {
 
 
 class QuorumFetcher:
-    """A fetch acknowledges everything below its offset, so it waits until that is durable."""
+    """Runs the fetch loop of one node. It fetches only when the local log is durable."""
 
     def __init__(
         self,
@@ -75,7 +89,7 @@ class QuorumFetcher:
         install: Install,
     ) -> None:
         self.offered: OffsetAndEpoch | None = None
-        """A snapshot that the leader's last answer asks this node to fetch."""
+        """The snapshot to download next, which the leader's last response offered."""
         self._driver = driver
         self._node = driver.node
         self._connector = connector
@@ -111,6 +125,7 @@ class QuorumFetcher:
                 self._warn_if_due()
                 await self._driver.changed()
                 continue
+            # A fetch acknowledges the whole log, so wait for its sync.
             if node.durable < node.log.end_offset:
                 await self._driver.changed()
                 continue
@@ -132,8 +147,9 @@ class QuorumFetcher:
     async def _fetch(self) -> bool:
         """Fetch once. Returns whether the leader sent a usable response."""
         node, leader = self._node, self._leader_address()
-        # While the leader is silent, every other round asks another node who leads. Voters are
-        # notified of a new leader anyway, so they keep trying the old one for longer.
+        # While the leader is silent, every second fetch goes to another node, to ask for the
+        # leader. A new leader announces itself to voters, so they keep trying the old one for
+        # longer.
         insists = self._failures % 2 == 0 or (node.is_voter and self._failures < VOTER_ATTEMPTS)
         ask_leader = leader is not None and (insists or not self._others())
         address = leader if ask_leader else self._next_other()
@@ -168,7 +184,8 @@ class QuorumFetcher:
         if offered is not None:
             return await self._download(address, epoch, end, offered)
         if node.log_end == end and (partition.records or partition.diverging_epoch.epoch >= 0):
-            # A good response is dropped too, if this node has stopped following meanwhile.
+            # The response had records or a truncation, but the log is unchanged. Either the records
+            # are bad, or this node stopped following before they arrived.
             records = partition.records
             bad = records and not continuation(records, end, max(epoch, leader_view.epoch))
             self._problems[address] = DAMAGED if bad else "has answered too late"
@@ -178,6 +195,7 @@ class QuorumFetcher:
     async def _download(
         self, address: Address, epoch: int, end: OffsetAndEpoch, snapshot: OffsetAndEpoch
     ) -> bool:
+        """Download a snapshot in parts and offer it for installation. Returns whether that worked."""
         node, data = self._node, bytearray()
         while node.epoch == epoch:
             request = build_snapshot_request(
@@ -213,7 +231,11 @@ class QuorumFetcher:
     async def _request(
         self, address: Address, request: Message, response: type[Response], leads_epoch: int
     ) -> Response | None:
-        """The answer; None when there is none, or when another leader became known meanwhile."""
+        """Send a request. Returns None if it fails, or if the leader changes while it is in flight.
+
+        `leads_epoch` is the epoch that the recipient is believed to lead, or -1 if it is not the
+        leader.
+        """
         peer = self._peer(address)
         timeout_ms = self._settings.request_timeout_ms + self._driver.slowness.grace_ms
         timeout_ms = timeout_ms + MAX_WAIT_MS if leads_epoch >= 0 else timeout_ms // 2
@@ -240,16 +262,20 @@ class QuorumFetcher:
             return None
 
     def _doubts_leader(self) -> bool:
-        """Observers are not notified of elections, so one whose leader is silent polls quickly.
+        """Whether this node is an observer whose leader has just stopped responding.
 
-        Its broker's session with the next controller is already running.
+        It then polls quickly, because observers are not notified of elections. It must find a new
+        leader soon, since its broker's session with that controller is already running.
         """
         return (
             not self._node.is_voter and self._reached_leader and 0 < self._failures < VOTER_ATTEMPTS
         )
 
     async def _is_gone(self, address: Address, error: Exception) -> bool:
-        """Whether the leader's port refuses connections. A dying process drops them first."""
+        """Whether the leader's port refuses connections, which shows that its process is gone.
+
+        A dying process first drops its open connections, so the port is probed when one is lost.
+        """
         if isinstance(error, ConnectionLost) and self._failures == 0:
             return await self._connector.probe(*address) is False
         return isinstance(error, Refused)
@@ -259,7 +285,8 @@ class QuorumFetcher:
             self._problems[address] = "belongs to another cluster"
             self._other_cluster.add(address)
             count = max(len(self._node.voters.voters), len(self._settings.bootstrap_servers))
-            # A minority may be the ones that are wrong.
+            # Stop only if most controllers are of another cluster. A minority may be the ones that
+            # are misconfigured.
             if not self._reached_leader and 2 * len(self._other_cluster) > count:
                 raise QuorumError(
                     f"the controller at {address[0]}:{address[1]} belongs to another cluster than "
@@ -281,7 +308,7 @@ class QuorumFetcher:
             (n.host, n.port) for n in response.node_endpoints if n.node_id == leader.leader_id
         ]
         if partition.error_code == ErrorCode.NONE:
-            addresses = [address]  # only the leader answers without an error
+            addresses = [address]  # only the leader responds without an error
         endpoints = tuple(Endpoint(name, *found) for found in addresses[:1])
         return LeaderView(max(leader.leader_id, -1), leader.leader_epoch, endpoints)
 

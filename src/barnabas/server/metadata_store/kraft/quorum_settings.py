@@ -33,19 +33,22 @@ class NetworkSettings(NamedTuple):
     auto_join: bool = False
 
     def endpoint(self, endpoints: Sequence[Endpoint]) -> Endpoint | None:
-        """The one of a node's endpoints to connect to."""
+        """Pick a node's endpoint to connect to: the one of `listener`, or else its first."""
         for endpoint in (*(e for e in endpoints if e.listener == self.listener), *endpoints):
             return endpoint._replace(listener=self.listener)
         return None
 
 
 class MetadataLogSettings(NamedTuple):
-    """`directory` is the path of `__cluster_metadata-0`.
+    """All settings of a `MetadataLog`.
 
-    `voters`: controller.quorum.voters, in force as long as the log names none itself. `bootstrap`:
-    the records of bootstrap.checkpoint. `default_min_isr`: static min.insync.replicas. `clean`:
-    the log directory was stopped cleanly. `controller`: the node has that role, so it may vote.
-    `rollback`: barnabas.metadata.rollback.enable.
+    - `directory`: the path of `__cluster_metadata-0`.
+    - `voters`: controller.quorum.voters, which apply until the log names voters.
+    - `bootstrap`: the records of bootstrap.checkpoint.
+    - `default_min_isr`: min.insync.replicas from the static configuration.
+    - `clean`: whether the log directory was stopped cleanly.
+    - `controller`: whether the node has the controller role, and so may stand for election.
+    - `rollback`: barnabas.metadata.rollback.enable.
     """
 
     directory: str
@@ -65,7 +68,7 @@ class MetadataLogSettings(NamedTuple):
     def single(
         cls, directory: str, node_id: int, directory_id: bytes, cluster_id: str
     ) -> MetadataLogSettings:
-        """A quorum of one: this node."""
+        """The settings for a quorum in which this node is the only voter."""
         own = QuorumSettings(ReplicaKey(node_id, directory_id), cluster_id)
         return cls(directory, own, sole_voter(node_id), bootstrap_records())
 
@@ -76,7 +79,7 @@ class MetadataLogSettings(NamedTuple):
         return bool(others) or not self.controller or len(self.network.bootstrap_servers) > 1
 
     def log_config(self) -> LogConfig:
-        """Always synced, never deleted but by snapshots."""
+        """The config of the log: every append is synced, and only snapshots make records deletable."""
         return LogConfig(
             segment_bytes=self.segment_bytes,
             segment_ms=self.segment_ms,

@@ -1,4 +1,12 @@
-"""Writes snapshots of the committed image, and deletes old ones with the log they cover."""
+"""Writes snapshots of the committed image, and deletes old ones with the log that they cover.
+
+The steps are ordered so that a crash at any point leaves a snapshot and all of the log after it:
+
+1. Write and sync the new snapshot.
+2. Choose the old snapshots that retention allows to be deleted.
+3. Flush the log and move its recovery point.
+4. Delete those snapshots, and the segments below the oldest one that remains.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +35,10 @@ from barnabas.server.metadata_store.raft.types import OffsetAndEpoch
 
 
 class SnapshotWriter:
-    """One snapshot at a time, off the loop. `snapshots`: complete ones, oldest first."""
+    """Writes one snapshot at a time, on the executor.
+
+    `snapshots` lists the complete ones, oldest first.
+    """
 
     def __init__(
         self,
@@ -56,7 +67,7 @@ class SnapshotWriter:
         self._idle.set()
 
     def committed(self, nbytes: int) -> None:
-        """`nbytes` of batches were committed."""
+        """Count `nbytes` of committed batches towards the next snapshot."""
         self._schedule.committed(nbytes)
 
     def maybe_start(self, image: MetadataImage) -> None:
@@ -84,12 +95,12 @@ class SnapshotWriter:
         )
 
     async def pause(self) -> None:
-        """Start no more until `resume`; return when the present one is finished."""
+        """Start no more snapshots until `resume`, and wait for the one in progress."""
         self._paused = True
         await self._idle.wait()
 
     def resume(self) -> None:
-        """Snapshots may be written again."""
+        """Allow snapshots again after `pause`."""
         self._paused = False
 
     def _written(self, snapshot: SnapshotFile | None, error: BaseException | None) -> None:
@@ -114,7 +125,11 @@ class SnapshotWriter:
             self._end(None)
 
     def _settle(self, gone: list[OffsetAndEpoch], error: BaseException | None) -> None:
-        """Move the recovery point first: the writer is done with all segments below it."""
+        """Move the log's recovery point, and then delete the snapshots in `gone`.
+
+        Only segments below the recovery point may be deleted, because the log writer has finished
+        with those.
+        """
         if error is not None:
             self._end(error)
             return
@@ -133,18 +148,18 @@ class SnapshotWriter:
             self._drop(gone)
 
     def _drop(self, gone: list[OffsetAndEpoch]) -> None:
-        """Delete expired snapshots, and segments below the oldest one left.
+        """Delete the snapshots in `gone`, and the segments below the oldest snapshot that remains.
 
-        A newer snapshot is complete and durable by now, so that after a crash at any point the
-        newest one and all of the log behind it are there.
+        A newer snapshot is already durable, so a crash at any point leaves that snapshot and all of
+        the log after it.
         """
         self.snapshots[:] = [s for s in self.snapshots if s.id not in gone]
         for snapshot in gone:
             self._timestamps.pop(snapshot, None)
         log = self._log
         oldest = next(s.id for s in self.snapshots if s.id.offset > 0)
-        # Strictly below the recovery point: a segment that was rolled right there may still wait
-        # for its sync. What remains is deleted next time.
+        # Stay strictly below the recovery point, because a segment that was rolled exactly there
+        # may not be synced yet. It is deleted after the next snapshot.
         start = min(oldest.offset, log.recovery_point - 1)
         log.log_start_offset = max(log.log_start_offset, start)
         try:
@@ -162,12 +177,14 @@ class SnapshotWriter:
     def _end(self, error: BaseException | None) -> None:
         self._writing = False
         self._idle.set()
-        if error is not None and not isinstance(error, Exhausted):  # the next snapshot deletes more
+        # A lack of resources is not fatal. The next snapshot deletes what this one could not.
+        if error is not None and not isinstance(error, Exhausted):
             self._on_error(error)
 
 
 def _remove_segments(deletion: Deletion | None) -> None:
-    # No delay is needed: only this node's readers use the files, and they hold them open.
+    # The files can be deleted without a delay. Only this node's readers use them, and those hold
+    # them open.
     if deletion is not None:
         deletion.mark()
         deletion.remove()

@@ -9,10 +9,11 @@ from barnabas.server.metadata_store.raft.types import OffsetAndEpoch
 
 
 class SnapshotSettings(NamedTuple):
-    """Kafka's defaults. Sizes in bytes, times in ms.
+    """When snapshots are written and how long they are kept, with Kafka's defaults.
 
-    metadata.log.max.record.bytes.between.snapshots, metadata.log.max.snapshot.interval.ms,
-    metadata.max.retention.bytes, metadata.max.retention.ms.
+    The fields are these configs, in order: metadata.log.max.record.bytes.between.snapshots,
+    metadata.log.max.snapshot.interval.ms, metadata.max.retention.bytes and
+    metadata.max.retention.ms.
     """
 
     max_bytes_between: int = 20 << 20
@@ -22,7 +23,7 @@ class SnapshotSettings(NamedTuple):
 
 
 class SnapshotSchedule:
-    """Counts what was committed since the newest snapshot."""
+    """Decides when a snapshot is due, from the bytes committed and the time since the last one."""
 
     __slots__ = ("bytes_since", "last_ms", "settings")
 
@@ -32,11 +33,11 @@ class SnapshotSchedule:
         self.last_ms = now_ms
 
     def committed(self, nbytes: int) -> None:
-        """`nbytes` of batches were committed."""
+        """Count `nbytes` of committed batches."""
         self.bytes_since += nbytes
 
     def due(self, now_ms: int) -> bool:
-        """Whether a snapshot should be written: never without anything new in it."""
+        """Whether a snapshot should be written. It never is if nothing new has been committed."""
         if self.bytes_since == 0:
             return False
         if self.bytes_since >= self.settings.max_bytes_between:
@@ -45,7 +46,7 @@ class SnapshotSchedule:
         return interval > 0 and now_ms - self.last_ms >= interval
 
     def taken(self, now_ms: int) -> None:
-        """A snapshot of everything so far is being written."""
+        """Restart the count, because a snapshot of everything committed so far is being written."""
         self.bytes_since = 0
         self.last_ms = now_ms
 
@@ -57,9 +58,10 @@ def expendable(
     settings: SnapshotSettings,
     now_ms: int,
 ) -> list[OffsetAndEpoch]:
-    """The oldest snapshots that retention allows deleting; at least one always stays.
+    """The oldest snapshots that retention allows to be deleted. At least one snapshot is kept.
 
-    `timestamps`: ms of the last record in each, where known.
+    `timestamps` has the time of each snapshot's last record, if it is known. A snapshot without one
+    is deleted only for size.
     """
     real = [s for s in snapshots if s.id != BOOTSTRAP_SNAPSHOT]
     total = log_bytes + sum(s.size for s in real)

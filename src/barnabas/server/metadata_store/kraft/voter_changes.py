@@ -1,5 +1,20 @@
-"""Adding, removing and updating voters (KIP-853): the leader's side, and what a controller asks
-for itself. One change at a time, of one voter, so that old and new majorities overlap."""
+"""Adds, removes and updates the voters of a dynamic quorum (KIP-853).
+
+A change is a VotersRecord in the log, and applies on each node as soon as it is appended. For a
+while some nodes therefore count majorities in the old set, and others in the new one. That is safe
+only if any two such majorities share a voter. The leader ensures this with three rules:
+
+1. A change adds or removes one voter.
+2. The previous change must be committed first.
+3. The leader must have committed a record of its own epoch. Otherwise an uncommitted change by a
+   former leader, which this leader has never seen, could still compete with the new one.
+
+Two more rules keep the quorum available. A node is added only when it has caught up as an observer.
+And a voter is not removed if the rest would have no running majority.
+
+The module also has the other side. Each controller reports its own endpoints to the leader, and
+with controller.quorum.auto.join.enable asks to be added.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +64,10 @@ RETRY_MS = 500
 
 
 class VoterChanges:
-    """Every method that answers a request raises KafkaError with a message for the operator."""
+    """Serves AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter, and sends them for this node.
+
+    The methods that serve a request raise KafkaError with a message for the operator.
+    """
 
     def __init__(
         self,
@@ -67,7 +85,9 @@ class VoterChanges:
         self._settings = settings
         self._clock = connector.ports.clock
         self._reported: dict[int, Voter] = {}
-        """What static voters reported about themselves; the upgrade to kraft.version 1 needs it."""
+        """The directory ids and endpoints that static voters have reported. The upgrade to
+        kraft.version 1 writes them to the log.
+        """
         self._reported_in = -1
         self._wake = asyncio.Event()
 
@@ -90,6 +110,7 @@ class VoterChanges:
                 )
             await self._clock.sleep(POLL_MS)
         voter = _voter(key, request.listeners, await self._supported_by(key.id, endpoint))
+        # Check the voters again, because they may have changed during the waits.
         self._append([*self._without(key), voter])
         log.info("node %s is added to the voters of the metadata quorum", key.id)
         if request.ack_when_committed:
@@ -126,7 +147,7 @@ class VoterChanges:
         await self._committed(self._settings.request_timeout_ms)
 
     def update(self, request: update.UpdateRaftVoterRequest) -> None:
-        """Note a voter's listeners and the kraft.versions that it supports."""
+        """Record a voter's listeners, and the levels of kraft.version that it supports."""
         self._check_cluster(request.cluster_id)
         error = leader_error(self._node, request.current_leader_epoch)
         if error is not ErrorCode.NONE:
@@ -140,11 +161,15 @@ class VoterChanges:
         if not self._node.voters.contains(key):
             raise KafkaError(ErrorCode.VOTER_NOT_FOUND)
         self._update(_voter(key, request.listeners, KRaftVersionFeature(low, high)))
-        # Its sender may pause its fetches for this, as for a snapshot.
+        # The sender may pause its fetches during this request, so count it as a sign of life, like
+        # a snapshot download.
         self._driver.feed(SnapshotFetched(key, self._clock.wall_ms()))
 
     def named_voters(self) -> VotersRecord:
-        """The voters as the log would name them. One that has not reported has no directory id."""
+        """The VotersRecord that an upgrade to kraft.version 1 would write.
+
+        A voter that has not reported to this leader has no directory id in it.
+        """
         known = {**self._reported, self._node.own.id: self._own()}
         return VotersRecord(voters=[known.get(v, Voter(v)) for v in self._node.voters.voters])
 
@@ -165,13 +190,14 @@ class VoterChanges:
         return role.state
 
     def _changeable(self) -> list[Voter]:
-        """The voters, if they may be changed now."""
+        """Return the voters. Raises KafkaError unless this leader may change them now."""
         state, latest = self._leading(), self._history.latest
         if latest.kraft_version == 0 or latest.record is None:
             raise KafkaError(
                 ErrorCode.UNSUPPORTED_VERSION,
                 "The quorum has static voters. Upgrade the feature kraft.version to 1 first.",
             )
+        # Rules 2 and 3 in the module's docstring. An active leader has committed in its epoch.
         if not self._fold.active or latest.offset >= state.high_watermark:
             raise KafkaError(
                 ErrorCode.REQUEST_TIMED_OUT,
@@ -180,7 +206,7 @@ class VoterChanges:
         return latest.record.voters
 
     def _without(self, new: ReplicaKey) -> list[Voter]:
-        """The voters, if `new` may join them now."""
+        """Return the voters. Raises KafkaError unless `new` may be added to them now."""
         voters = self._changeable()
         if any(voter.voter_id == new.id for voter in voters):
             raise KafkaError(
@@ -262,15 +288,18 @@ class VoterChanges:
             )
         return found[0]
 
-    # A controller's own entry
+    # This controller's own entry in the voter set
 
     def wake(self) -> None:
-        """The leader, the voters or this node's listeners have changed."""
+        """Make `keep_own_entry` check again, after the leader, voters or listeners have changed."""
         self._wake.set()
 
     async def keep_own_entry(self) -> None:
-        """Keep this controller's entry in the voter set up to date, and join it if so
-        configured."""
+        """Keep this controller's entry in the voter set up to date, until cancelled.
+
+        With auto join, the controller also adds itself, after removing an entry for its former
+        disk.
+        """
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -284,7 +313,7 @@ class VoterChanges:
                 self._wake.set()
 
     async def _report(self) -> bool:
-        """Ask for the next change that is due; false if that should be tried again."""
+        """Request the next change that this node's entry needs. Returns False to ask for a retry."""
         node, own, latest = self._node, self._own(), self._history.latest
         role, cluster_id = node.role, node.settings.cluster_id
         voters = [] if latest.kraft_version == 0 or latest.record is None else latest.record.voters
@@ -339,7 +368,7 @@ class VoterChanges:
 
 
 def check_named(batch: bytearray) -> None:
-    """Raises KafkaError when a control batch would name a voter of which too little is known."""
+    """Raise KafkaError if a control batch names a voter without a directory id or an endpoint."""
     for record in read_records(batch, 0, limit=BATCH_LIMIT):
         message = read_control(record)
         for voter in message.voters if isinstance(message, VotersRecord) else ():

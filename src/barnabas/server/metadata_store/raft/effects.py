@@ -1,7 +1,16 @@
-"""Everything a quorum node can ask its shell to do, in order.
+"""Everything that a quorum node can ask its shell (the package `kraft`) to do.
 
-Contract: carry the effects of one step out in their order. `Persist` must be durable before any
-effect behind it is carried out: a vote or an epoch that is forgotten can elect two leaders.
+The shell must carry out the effects of one step in their order. Raft's safety rests on promises
+that a node makes to others, so each promise must be on disk before it leaves the node:
+
+- `Persist` must be durable before any later effect. A node that forgot its vote or its epoch in a
+  crash could vote twice, and one epoch could then have two leaders.
+- `Truncate` and `InstallSnapshot` must be durable before any later effect. Otherwise a crash could
+  bring back records that the leader's log does not have, below records that were appended since.
+- `Append` need not be durable before the next effect, but must be before the next Fetch request.
+  The leader takes a fetch offset as proof that the follower has synced everything below it.
+
+Fetch requests are not effects. The shell's fetch loop builds them from the node's state.
 """
 
 from __future__ import annotations
@@ -17,13 +26,13 @@ from barnabas.wire.message import Message
 
 
 class Persist(NamedTuple):
-    """Write quorum-state: to a temporary file, fsync, rename."""
+    """Write the quorum-state file atomically: to a temporary file, then fsync, then rename."""
 
     election: ElectionState
 
 
 class StartTimer(NamedTuple):
-    """(Re)start a timer: fire after a random delay in [min_ms, max_ms], uniformly."""
+    """Start or restart a timer, with a delay drawn uniformly from [min_ms, max_ms]."""
 
     timer: Timer
     min_ms: int
@@ -31,29 +40,31 @@ class StartTimer(NamedTuple):
 
 
 class StopTimer(NamedTuple):
-    """Forget a timer; harmless when it does not run."""
+    """Cancel a timer. This does nothing if the timer is not running."""
 
     timer: Timer
 
 
 class Send(NamedTuple):
-    """Send a request to a voter; its answer comes back as the matching event."""
+    """Send a request to a voter, and feed its response to the node as the matching event."""
 
     node_id: int
     request: Message
 
 
 class Respond(NamedTuple):
-    """Answer the request that came with `token`."""
+    """Send the response to the request that came with `token`."""
 
     token: int
     response: Message
 
 
 class BecameLeader(NamedTuple):
-    """Note `epoch` in the log's epoch cache at its end, then append the LeaderChange batch there.
+    """Start `epoch` at the end of the log and its epoch cache, by appending a LeaderChange batch.
 
-    The batch is the first of the epoch, so nothing of older epochs is committed without it.
+    Records of older epochs count as committed only once a record of this epoch is (see `leader`).
+    This batch provides such a record without waiting for a metadata change. It lists the ids of all
+    `voters`, and of those that voted for this leader (`granting`).
     """
 
     epoch: int
@@ -62,7 +73,7 @@ class BecameLeader(NamedTuple):
 
 
 class LeaderChanged(NamedTuple):
-    """The current leader; `leader_id` is -1 if none is known."""
+    """Report a change of the leader, its endpoints or the epoch. `leader_id` is -1 if unknown."""
 
     leader_id: int
     epoch: int
@@ -70,21 +81,24 @@ class LeaderChanged(NamedTuple):
 
 
 class HighWatermark(NamedTuple):
-    """Everything below `offset` is committed. `of_leader` is the leader's own high watermark on a
-    follower, which may be beyond the local log; -1 on the leader."""
+    """Report that everything below `offset` is committed, and may be applied.
+
+    On a follower, `of_leader` is the leader's high watermark, which may be beyond the end of the
+    local log. On the leader it is -1.
+    """
 
     offset: int
     of_leader: int = -1
 
 
 class Append(NamedTuple):
-    """Append the leader's batches, which continue the log."""
+    """Append batches from the leader. They are already checked, and continue the local log."""
 
     batches: list[tuple[bytes, BatchHeader]]
 
 
 class Truncate(NamedTuple):
-    """Cut the log at `offset`. Like `Persist`, it must be durable before anything behind it."""
+    """Remove the records from `offset` on. This must be durable before any later effect."""
 
     offset: int
 
@@ -96,15 +110,21 @@ class DownloadSnapshot(NamedTuple):
 
 
 class InstallSnapshot(NamedTuple):
-    """Replace the log by the downloaded snapshot. It must be durable before anything behind it."""
+    """Replace the log by the downloaded snapshot. This must be durable before any later effect."""
 
     snapshot: OffsetAndEpoch
 
 
 class FetchVerdict(NamedTuple):
-    """How to answer a Fetch: an error, a diverging epoch, a snapshot id, or (none) with records.
+    """Respond to the `FetchRequested` event that came with `token`.
 
-    `high_watermark` is -1 until the leader knows one; `token` is that of `FetchRequested`.
+    At most one of these three fields is set. If none is, the shell sends records.
+
+    - `error`: the fetch is refused.
+    - `diverging`: the replica has records that the leader lacks, and must truncate its log.
+    - `snapshot`: the replica must download this snapshot before it fetches again.
+
+    `high_watermark` is -1 until the leader has committed a record of its own epoch.
     """
 
     error: ErrorCode = ErrorCode.NONE

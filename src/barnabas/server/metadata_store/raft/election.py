@@ -1,4 +1,8 @@
-"""The quorum-state file: epoch, leader and vote, as one line of JSON (data versions 0 and 1)."""
+"""The quorum-state file, which keeps a node's epoch, leader and vote over a restart.
+
+The file is one line of JSON in Kafka's format. Data version 0 is used with static voters, and
+version 1 with dynamic voters (kraft.version 1).
+"""
 
 from __future__ import annotations
 
@@ -13,16 +17,19 @@ from barnabas.wire import uuids
 LATEST_DATA_VERSION = 1
 
 EMPTY = "empty"
-"""The node began with an empty disk: it is new, or it has lost its votes and its log."""
+"""A value of `catching_up`: the node started on an empty disk. It is either new, or has lost its
+votes and its log.
+"""
 DAMAGED = "damaged"
-"""The node has lost a part of its log."""
+"""A value of `catching_up`: the node has lost a part of its log."""
 
 
 class ElectionState(NamedTuple):
-    """What a node must not forget: its epoch, that epoch's leader, and whom it voted for.
+    """The state that a node must not forget: its epoch, that epoch's leader, and its vote.
 
-    `catching_up` is EMPTY or DAMAGED until the node has all that is committed. Apache Kafka does
-    not know that field and ignores it.
+    `catching_up` is EMPTY or DAMAGED while the node may lack committed records that it once
+    acknowledged, and "" otherwise. It restricts voting (see `QuorumNode.may_vote_for`), and is
+    stored so that a restart does not lift the restriction. Apache Kafka ignores that field.
     """
 
     epoch: int
@@ -31,7 +38,10 @@ class ElectionState(NamedTuple):
     catching_up: str = ""
 
     def voted_for(self, key: ReplicaKey) -> bool:
-        """Whether the vote is for `key`; a vote without directory (version 0) is for its id."""
+        """Whether this node voted for `key`.
+
+        A vote from data version 0 has no directory id, so only the node ids are compared.
+        """
         if self.voted is None or self.voted.id != key.id:
             return False
         return self.voted.directory_id in (uuids.ZERO, key.directory_id)
@@ -40,7 +50,11 @@ class ElectionState(NamedTuple):
 def encode_election(
     state: ElectionState, *, kraft_version: int, voter_ids: Sequence[int] = ()
 ) -> bytes:
-    """The content of quorum-state: version 0 lists the static voters, version 1 the vote's dir."""
+    """Encode the quorum-state file.
+
+    With kraft.version 0 the file lists the static voters. With version 1 it has instead the
+    directory id of the candidate that got the vote.
+    """
     voted = state.voted
     data: dict[str, Any]
     if kraft_version == 0:
@@ -68,7 +82,11 @@ def encode_election(
 
 
 def decode_election(content: bytes) -> ElectionState:
-    """Read quorum-state. Raises QuorumError: a vote that cannot be read must not be given twice."""
+    """Decode the quorum-state file.
+
+    Raises QuorumError if it is unreadable. A default state would be unsafe, because the file may
+    hold a vote, and the node could then vote twice in one epoch.
+    """
     try:
         data = json.loads(content)
         version = data["data_version"]
@@ -90,7 +108,7 @@ def decode_election(content: bytes) -> ElectionState:
 
 
 def static_voter_ids(content: bytes) -> list[int]:
-    """The static voters that a quorum-state of version 0 lists; none if it is any other."""
+    """The static voters that a quorum-state file of version 0 lists; empty for any other content."""
     try:
         return [_integer(voter["voterId"]) for voter in json.loads(content)["currentVoters"]]
     except (ValueError, KeyError, TypeError):

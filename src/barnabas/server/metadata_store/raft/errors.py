@@ -9,4 +9,4 @@ LOST_VOTERS = (
 
 
 class QuorumError(Exception):
-    """The quorum's rules are broken beyond repair, such as two leaders in one epoch: stop."""
+    """A safety rule of the quorum is broken, as by two leaders in one epoch. The node must stop."""

@@ -1,4 +1,10 @@
-"""Everything that can happen to a quorum node. `now_ms` is wall time, milliseconds."""
+"""The inputs of `QuorumNode.step`: everything that can happen to a quorum node.
+
+The shell (the package `kraft`) creates these events. An event named `...Requested` with a `token`
+is a request from another node, and the effect that responds to it repeats the token. An event named
+`...Answered` is the response to a request of this node. `now_ms` is wall-clock time in
+milliseconds.
+"""
 
 from __future__ import annotations
 
@@ -18,27 +24,32 @@ from barnabas.wire.messages.vote_response import VoteResponse
 
 
 class Timer(Enum):
-    """The timers of a node; each runs at most once at a time."""
+    """The timers of a node. Starting a timer that is already running restarts it."""
 
     ELECTION = "election"
-    """Unattached, Prospective, Candidate, Resigned: act when no leader shows up."""
+    """Limits how long a voter that neither leads nor follows waits for a leader."""
     FETCH = "fetch"
-    """Follower: the leader has not answered for controller.quorum.fetch.timeout.ms."""
+    """Expires when a follower has had no response from its leader for
+    controller.quorum.fetch.timeout.ms, or sooner if the leader seems gone. A voter then asks for
+    pre-votes.
+    """
     CHECK_QUORUM = "check quorum"
-    """Leader: no majority has fetched for 1.5 fetch timeouts."""
+    """Expires when no majority has fetched from a leader for 1.5 fetch timeouts. The leader
+    resigns.
+    """
     BEGIN_EPOCH = "begin epoch"
-    """Leader: tell voters that do not fetch who leads."""
+    """Makes a leader send BeginQuorumEpoch again to the voters that are not fetching."""
 
 
 class Started(NamedTuple):
-    """The process is up; `election` is quorum-state, None when there was none."""
+    """The process has started. `election` is read from quorum-state; None if that is missing."""
 
     election: ElectionState | None
     now_ms: int
 
 
 class TimerExpired(NamedTuple):
-    """A timer started by an effect ran out, and was not stopped or restarted since."""
+    """A timer has expired, and was not stopped or restarted before that."""
 
     timer: Timer
     now_ms: int
@@ -52,7 +63,7 @@ class LogDurable(NamedTuple):
 
 
 class VoteRequested(NamedTuple):
-    """Another node wants a vote or a pre-vote; answered by `Respond(token, ...)`."""
+    """Another node asks for a vote or a pre-vote. The node replies with a `Respond` effect."""
 
     token: int
     version: int
@@ -60,7 +71,7 @@ class VoteRequested(NamedTuple):
 
 
 class VoteAnswered(NamedTuple):
-    """A voter answered this node's Vote request of `epoch`; `pre_vote` as it was asked."""
+    """A voter responded to a Vote request. `epoch` and `pre_vote` are those of the request."""
 
     voter_id: int
     epoch: int
@@ -69,14 +80,14 @@ class VoteAnswered(NamedTuple):
 
 
 class VoteUnsupported(NamedTuple):
-    """A voter does not know pre-votes (UNSUPPORTED_VERSION): an older release."""
+    """A voter runs an older release, whose version of the Vote request has no pre-votes."""
 
     voter_id: int
     epoch: int
 
 
 class BeginEpochRequested(NamedTuple):
-    """A leader announces itself; answered by `Respond(token, ...)`."""
+    """A leader announces itself with BeginQuorumEpoch. The node replies with a `Respond` effect."""
 
     token: int
     version: int
@@ -84,14 +95,14 @@ class BeginEpochRequested(NamedTuple):
 
 
 class BeginEpochAnswered(NamedTuple):
-    """A voter answered this leader's BeginQuorumEpoch."""
+    """A voter responded to this leader's BeginQuorumEpoch."""
 
     voter_id: int
     response: BeginQuorumEpochResponse
 
 
 class EndEpochRequested(NamedTuple):
-    """A leader resigned; answered by `Respond(token, ...)`."""
+    """A leader resigns with EndQuorumEpoch. The node replies with a `Respond` effect."""
 
     token: int
     version: int
@@ -99,20 +110,28 @@ class EndEpochRequested(NamedTuple):
 
 
 class EndEpochAnswered(NamedTuple):
-    """A voter answered this former leader's EndQuorumEpoch."""
+    """A voter responded to this former leader's EndQuorumEpoch."""
 
     voter_id: int
     response: EndQuorumEpochResponse
 
 
 class RequestFailed(NamedTuple):
-    """A voter did not answer, or refused a pre-vote; fed after the retry backoff, to ask again."""
+    """A voter did not respond, or refused a pre-vote.
+
+    The shell feeds this event after the retry backoff, so the node may resend the request
+    immediately.
+    """
 
     voter_id: int
 
 
 class FetchRequested(NamedTuple):
-    """A replica (or a reader with a negative id) fetches; answered by `FetchVerdict`."""
+    """A replica sent a Fetch request. The node replies with a `FetchVerdict` effect.
+
+    `fetch_offset` and `last_fetched_epoch` describe the end of the replica's log. A negative
+    replica id stands for a plain reader, whose progress is not tracked.
+    """
 
     token: int
     replica: ReplicaKey
@@ -130,17 +149,18 @@ class SnapshotFetched(NamedTuple):
 
 
 class SyncStalled(NamedTuple):
-    """The leader's own log has not become durable for too long."""
+    """The leader's disk has not completed a sync for too long, so the leader must resign."""
 
 
 class ResignRequested(NamedTuple):
-    """This node must stop leading and not lead again (shutdown, failed disk)."""
+    """This node must stop leading and never stand for election again, as before a shutdown."""
 
 
 class FetchAnswered(NamedTuple):
-    """The answer to this node's Fetch, which it sent in `epoch` when its log ended at `log_end`.
+    """A node responded to a Fetch request, which this node sent in `epoch` from `log_end`.
 
-    `asked_leader`: it went to the known leader, not to some node that might know one.
+    `asked_leader` is true if the request went to the known leader. It is false if the request went
+    to another node in order to find the leader. `leader` is the leader that the response names.
     """
 
     epoch: int
@@ -151,7 +171,7 @@ class FetchAnswered(NamedTuple):
 
 
 class SnapshotPartAnswered(NamedTuple):
-    """The leader of `epoch` answered a FetchSnapshot."""
+    """The leader of `epoch` responded to a FetchSnapshot request."""
 
     epoch: int
     leader: LeaderView
@@ -159,7 +179,10 @@ class SnapshotPartAnswered(NamedTuple):
 
 
 class SnapshotDownloaded(NamedTuple):
-    """Download finished of the snapshot that the leader of `epoch` offered at `log_end`."""
+    """A snapshot is completely downloaded.
+
+    The leader of `epoch` offered it when this node's log ended at `log_end`.
+    """
 
     epoch: int
     log_end: OffsetAndEpoch
@@ -173,7 +196,10 @@ class LeaderRefused(NamedTuple):
 
 
 class VotersChanged(NamedTuple):
-    """The log's newest voter set, committed or not, is at `offset` now (KIP-853)."""
+    """The newest voter set in the log has changed, by an append, a truncation or a snapshot.
+
+    `offset` is that of the record with the voter set, which need not be committed (KIP-853).
+    """
 
     voters: VoterSet
     offset: int

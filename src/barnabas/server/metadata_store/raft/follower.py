@@ -1,4 +1,13 @@
-"""How a follower or observer handles its leader's responses (KIP-595, KIP-630)."""
+"""The follower's side of replication: how it handles its leader's responses (KIP-595, KIP-630).
+
+Observers run the same code. A fetch response makes the node append records, truncate its log or
+download a snapshot; `fetching` explains how the leader chooses. Three rules keep the log safe:
+
+- A response is used only if the node is still in the epoch, and its log still has the end, that the
+  request named. The leader checked that position and no other.
+- The node's committed offset never passes the part of its log that the leader has confirmed.
+- Committed records are never truncated. If a leader demands that, the node stops.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +39,7 @@ if TYPE_CHECKING:
 
 
 def fetch_answered(node: QuorumNode, event: FetchAnswered) -> None:
-    """Learn of the leader; then truncate, fetch a snapshot or append, as the leader says."""
+    """Handle a fetch response: note the leader, then truncate, download a snapshot or append."""
     partition = event.partition
     role = _following(node, event.epoch, event.leader, partition.error_code, event.asked_leader)
     if role is None or event.log_end != node.log_end:
@@ -47,23 +56,30 @@ def fetch_answered(node: QuorumNode, event: FetchAnswered) -> None:
             node.effects.append(Append(batches))
         if partition.high_watermark >= 0:
             role.high_watermark = max(role.high_watermark, partition.high_watermark)
+            # The leader's high watermark may be beyond the records that this node has.
             node.committed = max(node.committed, min(partition.high_watermark, end))
             node.effects.append(HighWatermark(node.committed, partition.high_watermark))
             node.note_caught_up()
 
 
 def snapshot_part_answered(node: QuorumNode, event: SnapshotPartAnswered) -> None:
-    """A snapshot chunk shows that the leader is alive, as a fetch response does."""
+    """Note that the leader is alive: a part of a snapshot proves it as a fetch response does."""
     _following(node, event.epoch, event.leader, event.error, True)
 
 
 def snapshot_downloaded(node: QuorumNode, event: SnapshotDownloaded) -> None:
-    """Replace the log, unless the epoch or the log has changed since the leader asked for that."""
+    """Install a downloaded snapshot in place of the log.
+
+    The snapshot is dropped if the epoch or the log has changed since the leader offered it. It is
+    also dropped if it does not end beyond the committed offset, which must never move back.
+    """
     if (
         isinstance(node.role, Follower | Prospective)
         and (event.epoch, event.log_end) == (node.epoch, node.log_end)
         and event.snapshot.offset > node.committed
     ):
+        # A snapshot holds only committed records. Nothing counts as durable until the shell has
+        # installed it and reports `LogDurable`.
         node.committed = event.snapshot.offset
         node.durable = 0
         node.effects.append(InstallSnapshot(event.snapshot))
@@ -72,7 +88,11 @@ def snapshot_downloaded(node: QuorumNode, event: SnapshotDownloaded) -> None:
 def continuation(
     data: Buffer, log_end: OffsetAndEpoch, leader_epoch: int
 ) -> list[tuple[bytes, BatchHeader]]:
-    """The leading batches of `data` that are complete, intact and continue from `log_end`."""
+    """The leading batches of `data` that are complete, intact and continue from `log_end`.
+
+    Offsets must have no gaps, and epochs must neither fall nor exceed `leader_epoch`. The epoch is
+    checked separately because a batch's checksum does not cover it.
+    """
     batches: list[tuple[bytes, BatchHeader]] = []
     offset, epoch = log_end
     try:
@@ -94,8 +114,11 @@ def continuation(
 def _following(
     node: QuorumNode, asked_epoch: int, reported: LeaderView, error: int, asked_leader: bool
 ) -> Follower | None:
-    """Apply a response's leader information. Returns the role if our leader answered without
-    error."""
+    """Apply the leader and epoch that a response reports, and restart the fetch timer on success.
+
+    Returns the Follower role if the response has no error and the node is still a follower in
+    `asked_epoch`. Otherwise it returns None, and the rest of the response must be ignored.
+    """
     if reported.epoch < node.epoch or error == ErrorCode.UNKNOWN_LEADER_EPOCH:
         return None
     node.maybe_transition(reported.leader_id, reported.epoch, reported.endpoints)
@@ -107,14 +130,23 @@ def _following(
     if error != ErrorCode.NONE:
         return None
     role.fetched, role.suspected = True, False
+    # The node has learnt the current epoch from a leader, so it cannot reuse a forgotten one.
     node.epoch_skip = 0
     node.restart_fetch_timer()
     return role
 
 
 def _truncate(node: QuorumNode, theirs: OffsetAndEpoch) -> None:
+    """Remove the records that diverge from the leader's log.
+
+    `theirs` is the leader's newest epoch that is not after this node's last one, with the offset at
+    which that epoch ends on the leader. The logs cannot agree beyond the point where the epoch ends
+    on either side. They may also differ before it, and then the next fetch truncates again.
+    """
     offset = min(node.log.end_offset_for_epoch(theirs.epoch).offset, theirs.offset)
     if offset < (committed := max(node.committed, node.settings.keep_below)):
+        # Raft never elects such a leader, unless voters have lost data. This node may have the last
+        # copy of those records, so it stops and keeps them.
         raise QuorumError(
             f"leader {node.leader_id} lacks committed metadata from offset {offset} on (this node "
             f"has it up to {committed}). {LOST_VOTERS} "

@@ -1,4 +1,21 @@
-"""What a leader knows of the other replicas, and the high watermark that follows from it."""
+"""The leader's record of each replica's progress, and the commit rule that is based on it.
+
+The high watermark is the end of the committed records. It moves to an offset when both of these
+hold:
+
+1. A majority of the voters has synced everything below the offset. A follower shows this by
+   fetching from there. The leader counts for itself only up to its own last sync, and not at all
+   once it is removed from the voters. Any later leader needs the votes of a majority, so at least
+   one of its voters has these records, and refuses a candidate that lacks them.
+2. The records below the offset include one of the leader's own epoch. Votes compare the last epochs
+   of two logs first. A record of an older epoch can therefore be on a majority and still be
+   overwritten, by a candidate whose log ends in a newer epoch (figure 8 of the Raft paper). Once a
+   record of the current epoch is on a majority, no such candidate can win.
+
+The high watermark never moves back. None of this state is stored, so a new leader starts with an
+unknown high watermark. Observers are tracked too, for DescribeQuorum and to see when one has caught
+up enough to become a voter, but they never count towards a commit.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +25,20 @@ OBSERVER_EXPIRY_MS = 300_000
 """An observer that does not fetch for this long is dropped from DescribeQuorum (Kafka's value)."""
 
 MAX_OBSERVERS = 1_000
-"""More are served but not listed; without a bound, made-up replica ids would fill the memory."""
+"""The most observers that are tracked. Further ones are served but not listed. Without this limit,
+made-up replica ids could fill the memory.
+"""
 
 UNKNOWN = -1
 
 
 class ReplicaProgress:
-    """How far a replica is. Times are wall ms, -1 for never."""
+    """The leader's record of how far one replica has fetched.
+
+    Times are wall-clock milliseconds, or -1 for never. `last_caught_up_ms` is the latest time at
+    which the leader had no more than the replica has now. `acknowledged` is true once the replica
+    has fetched or has accepted BeginQuorumEpoch, and so knows this leader.
+    """
 
     __slots__ = (
         "acknowledged",
@@ -34,12 +58,13 @@ class ReplicaProgress:
         self.acknowledged = False
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
-        """A fetch at `offset` says that everything below is safe there."""
+        """Record a fetch at `offset`, which proves that the replica has synced everything below it."""
         if leader_end >= 0:
             if offset >= leader_end:
                 self.last_caught_up_ms = max(self.last_caught_up_ms, now_ms)
             elif 0 < self.leader_end_at_fetch <= offset:
-                # It has what was the end when it last fetched.
+                # The replica has reached the leader's end as of its previous fetch. Under steady
+                # writes it may never reach the current end.
                 self.last_caught_up_ms = max(self.last_caught_up_ms, self.last_fetch_ms)
             self.leader_end_at_fetch = leader_end
         self.last_fetch_ms = max(self.last_fetch_ms, now_ms)
@@ -48,7 +73,10 @@ class ReplicaProgress:
 
 
 class LeaderState:
-    """A leader's volatile state. `epoch_start_offset` is where its LeaderChange batch is."""
+    """A leader's view of its voters and observers, and its high watermark. It is not stored.
+
+    `epoch_start_offset` is the offset of the LeaderChange batch, the first of the leader's epoch.
+    """
 
     __slots__ = (
         "_recent_fetchers",
@@ -68,7 +96,11 @@ class LeaderState:
         self._recent_fetchers: set[int] = set()
 
     def change_voters(self, voters: VoterSet) -> bool:
-        """Count these voters from now on; whether the high watermark moved."""
+        """Switch to a new voter set. Returns whether the high watermark moved.
+
+        A replica keeps its progress when it turns from observer to voter or back. The high
+        watermark can move because the new set has a different majority.
+        """
         former, self.voters = self.voters, {}
         for voter_id, voter in voters.voters.items():
             progress = former.get(voter_id)
@@ -89,12 +121,12 @@ class LeaderState:
 
     @property
     def own_end_offset(self) -> int:
-        """This leader's durable end; -1 when it does not vote or has not synced yet."""
+        """The end of the leader's synced records; -1 if it is no voter or has not synced yet."""
         own = self.voters.get(self.own.id)
         return UNKNOWN if own is None else own.end_offset
 
     def own_durable(self, end_offset: int, now_ms: int) -> bool:
-        """The leader's log is durable to `end_offset`; whether the high watermark moved."""
+        """Record a sync of the leader's own log. Returns whether the high watermark moved."""
         own = self.voters.get(self.own.id)
         if own is None:
             return False
@@ -102,7 +134,7 @@ class LeaderState:
         return self._advance()
 
     def fetched(self, replica: ReplicaKey, offset: int, leader_end: int, now_ms: int) -> bool:
-        """A valid fetch came; whether the high watermark moved."""
+        """Record a valid fetch. Returns whether the high watermark moved."""
         progress = self.voter(replica)
         if progress is None:
             progress = self.observers.get(replica)
@@ -118,9 +150,10 @@ class LeaderState:
         return self._advance()
 
     def majority_fetched(self, replica: ReplicaKey) -> bool:
-        """Record a voter's fetch. Returns whether a majority, counting the leader, has now fetched.
+        """Count a fetch for the quorum check. Returns whether a majority has now fetched.
 
-        If so, the count and the check-quorum period restart.
+        The leader counts as one of the majority if it is a voter. After a True the count starts
+        again, and the caller restarts the check-quorum timer.
         """
         if self.voter(replica) is None or replica.id == self.own.id:
             return False
@@ -132,7 +165,7 @@ class LeaderState:
         return True
 
     def expire_observers(self, now_ms: int) -> None:
-        """Forget observers that have not fetched for long."""
+        """Forget observers that have not fetched for `OBSERVER_EXPIRY_MS`."""
         for key in [
             k for k, o in self.observers.items() if now_ms - o.last_fetch_ms >= OBSERVER_EXPIRY_MS
         ]:
@@ -153,15 +186,18 @@ class LeaderState:
         ]
 
     def successors(self) -> tuple[ReplicaKey, ...]:
-        """Other voters, the one with the longest log first."""
+        """The other voters in order of preference as the next leader: the longest log first."""
         others = [p for voter_id, p in self.voters.items() if voter_id != self.own.id]
         others.sort(key=lambda p: -p.end_offset)
         return tuple(p.key for p in others)
 
     def _advance(self) -> bool:
+        """Apply the commit rule. Returns whether the high watermark moved."""
         ends = sorted((p.end_offset for p in self.voters.values()), reverse=True)
+        # In descending order, the middle entry is the highest offset that a majority has reached.
         candidate = ends[len(ends) // 2]
-        # The leader must commit a record of its own epoch before older ones count as committed.
+        # A majority must have a record of this leader's epoch before older records count as
+        # committed (rule 2 in the module's docstring). The high watermark also never moves back.
         if candidate <= self.epoch_start_offset or candidate <= self.high_watermark:
             return False
         self.high_watermark = candidate

@@ -1,4 +1,8 @@
-"""The quorum's requests and responses as Kafka's messages: always one topic with one partition."""
+"""Builds and reads the quorum's requests and responses.
+
+They are Kafka's messages, which have lists of topics and partitions. In the quorum each message has
+exactly one entry, the metadata partition.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ class LeaderView(NamedTuple):
 
 
 def partition_of(request: Any) -> Any:
-    """The one partition of a quorum message, None unless it is exactly the metadata partition."""
+    """The partition entry of a request or response; None unless it is the metadata partition alone."""
     if len(request.topics) != 1 or len(request.topics[0].partitions) != 1:
         return None
     partition = request.topics[0].partitions[0]
@@ -197,7 +201,10 @@ def build_fetch_request(
     max_bytes: int,
     max_wait_ms: int,
 ) -> fetch_request.FetchRequest:
-    """A Fetch of version 15 or later. It tells the leader that all below `log_end` is durable."""
+    """A Fetch request of version 15 or later.
+
+    The leader takes it as proof that everything below `log_end` is durable, so sync before sending.
+    """
     partition = fetch_request.FetchPartition(
         partition=METADATA_PARTITION,
         current_leader_epoch=epoch,
@@ -241,7 +248,7 @@ def build_snapshot_request(
 
 
 def named_endpoints(endpoints: Sequence[Any]) -> tuple[Endpoint, ...]:
-    """Endpoints of a leader as BeginQuorumEpoch and EndQuorumEpoch carry them."""
+    """Convert the leader endpoints of a BeginQuorumEpoch or EndQuorumEpoch request."""
     return tuple(Endpoint(e.name, e.host, e.port) for e in endpoints)
 
 

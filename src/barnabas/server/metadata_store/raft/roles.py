@@ -1,4 +1,8 @@
-"""The roles of a quorum node. A role is replaced as a whole at every transition."""
+"""The roles of a quorum node. `node` explains the transitions between them.
+
+Each transition creates a new role object, so state such as a count of votes cannot leak from one
+role or epoch into the next.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,12 @@ from barnabas.server.metadata_store.raft.types import NO_NODE, Endpoint, Replica
 
 
 class Votes:
-    """Answers of the voters to one election round; a majority decides, or all if `unanimous`."""
+    """The count of one round of votes or pre-votes, which starts with this node's own vote.
+
+    `answers` maps each voter to True (granted), False (refused) or None (no response yet). A
+    majority wins the round. With `unanimous`, which is for a new cluster's first pre-vote, all
+    voters must grant.
+    """
 
     __slots__ = ("answers", "unanimous")
 
@@ -23,40 +32,44 @@ class Votes:
             self.answers[own_id] = True
 
     def record(self, voter_id: int, granted: bool) -> None:
-        """Note an answer. A voter that granted cannot take it back."""
+        """Record a voter's response. A refusal can later become a grant, but a grant is final."""
         if voter_id in self.answers and self.answers[voter_id] is not True:
             self.answers[voter_id] = granted
 
     @property
     def majority(self) -> int:
-        """Votes needed."""
+        """The number of votes needed to win."""
         return len(self.answers) if self.unanimous else len(self.answers) // 2 + 1
 
     @property
     def granting(self) -> tuple[int, ...]:
-        """Voters that granted."""
+        """The voters that have granted their vote."""
         return tuple(v for v, answer in self.answers.items() if answer)
 
     @property
     def unanswered(self) -> tuple[int, ...]:
-        """Voters that have not answered."""
+        """The voters that have not responded."""
         return tuple(v for v, answer in self.answers.items() if answer is None)
 
     @property
     def won(self) -> bool:
-        """A majority granted."""
+        """Whether enough voters have granted their vote."""
         return len(self.granting) >= self.majority
 
     @property
     def lost(self) -> bool:
-        """Too many voters refused for a majority to be possible."""
+        """Whether so many voters have refused that the rest are not enough to win."""
         refused = sum(1 for answer in self.answers.values() if answer is False)
         return len(self.answers) - refused < self.majority
 
 
 @dataclass(slots=True)
 class Unattached:
-    """Knows an epoch but no reachable leader; may have voted in it."""
+    """The role of a node that knows no reachable leader in its epoch.
+
+    `leader_id` may name a leader whose address is unknown. `voted` is the candidate that got this
+    node's vote in the epoch, if any.
+    """
 
     epoch: int
     leader_id: int = NO_NODE
@@ -65,7 +78,11 @@ class Unattached:
 
 @dataclass(slots=True)
 class Prospective:
-    """Asks whether it would be elected, without disturbing the epoch (KIP-996)."""
+    """The role of a voter that asks for pre-votes, without starting a new epoch (KIP-996).
+
+    It remembers the epoch's leader and its own vote. It returns to that leader if the pre-vote
+    fails, and the vote still binds it.
+    """
 
     epoch: int
     votes: Votes
@@ -76,7 +93,7 @@ class Prospective:
 
 @dataclass(slots=True)
 class Candidate:
-    """Opened an epoch, voted for itself and asks for votes."""
+    """The role of a voter that has started an epoch, voted for itself and is asking for votes."""
 
     epoch: int
     votes: Votes
@@ -84,7 +101,7 @@ class Candidate:
 
 @dataclass(slots=True)
 class Leader:
-    """Won the epoch."""
+    """The role of the node that won the epoch's election. It alone adds new records to the log."""
 
     epoch: int
     state: LeaderState
@@ -92,9 +109,12 @@ class Leader:
 
 @dataclass(slots=True)
 class Follower:
-    """Follows a leader that it can reach. `fetched`: it has fetched from it with success.
+    """The role of a voter or observer that knows the epoch's leader and fetches from it.
 
-    `suspected`: the leader seems gone and an election is due. `high_watermark` is the leader's.
+    - `fetched`: a fetch has succeeded, and the leader has not timed out or seemed gone since. While
+      this is true, the node refuses pre-votes.
+    - `suspected`: the leader seems gone or has resigned, and the fetch timer has been shortened.
+    - `high_watermark`: the highest that the leader has reported, or -1.
     """
 
     epoch: int
@@ -108,8 +128,10 @@ class Follower:
 
 @dataclass(slots=True)
 class Resigned:
-    """Led this epoch and does not any more; it cannot vote in it. `unacknowledged` voters have
-    not answered EndQuorumEpoch."""
+    """The role of a node that led this epoch and has stopped. It can neither lead nor vote in it.
+
+    `unacknowledged` lists the voters that have not yet responded to its EndQuorumEpoch.
+    """
 
     epoch: int
     preferred_successors: tuple[ReplicaKey, ...] = ()
@@ -127,5 +149,5 @@ def election_of(role: Role, own: ReplicaKey) -> ElectionState:
         case Candidate():
             return ElectionState(role.epoch, NO_NODE, own)
         case Leader() | Resigned():
-            # Kafka drops the vote too: a node that led an epoch never votes in it again.
+            # The vote is not stored, as in Kafka: a node that led an epoch never votes in it again.
             return ElectionState(role.epoch, own.id)

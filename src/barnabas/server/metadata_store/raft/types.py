@@ -15,7 +15,11 @@ METADATA_PARTITION = 0
 
 
 class ReplicaKey(NamedTuple):
-    """A node's id and the directory that holds its log; ZERO when the directory is not known."""
+    """Identifies a replica by its node id and the id of the directory that holds its log.
+
+    The directory id is ZERO when it is not known. It distinguishes a voter from the same node on a
+    new disk, which has none of that voter's records or votes.
+    """
 
     id: int
     directory_id: bytes = ZERO
@@ -29,7 +33,7 @@ class OffsetAndEpoch(NamedTuple):
 
 
 class Endpoint(NamedTuple):
-    """Where a voter's controller listener is reached."""
+    """The name, host and port of a voter's controller listener."""
 
     listener: str
     host: str
@@ -37,19 +41,19 @@ class Endpoint(NamedTuple):
 
 
 class Voter(NamedTuple):
-    """A member of the quorum. Under static voters (kraft.version 0) directories are not known."""
+    """A voting member of the quorum. Static voters (kraft.version 0) have no directory id."""
 
     key: ReplicaKey
     endpoints: tuple[Endpoint, ...] = ()
 
 
 class VoterSet(NamedTuple):
-    """Voters by node id."""
+    """The voters of the quorum, by node id."""
 
     voters: Mapping[int, Voter]
 
     def contains(self, key: ReplicaKey) -> bool:
-        """Whether `key` is a voter: by id, and by directory where the voter set knows it."""
+        """Whether `key` is a voter. Its directory id must match too, if the voter set has one."""
         voter = self.voters.get(key.id)
         return voter is not None and matches(voter.key, key)
 
@@ -59,11 +63,11 @@ class VoterSet(NamedTuple):
 
     @property
     def static(self) -> bool:
-        """Whether it comes from the configuration (kraft.version 0)."""
+        """Whether these voters come from the configuration (kraft.version 0) and not from the log."""
         return all(voter.key.directory_id == ZERO for voter in self.voters.values())
 
     def moved(self, addresses: Mapping[tuple[str, int], tuple[str, int]]) -> VoterSet:
-        """The same voters, with these hosts and ports replaced."""
+        """A copy in which each (host, port) that is a key of `addresses` is replaced by its value."""
 
         def move(old: Endpoint) -> Endpoint:
             return Endpoint(old.listener, *addresses.get(old[1:], old[1:]))
@@ -72,38 +76,38 @@ class VoterSet(NamedTuple):
         return VoterSet({n: Voter(v.key, tuple(map(move, v.endpoints))) for n, v in voters})
 
     def endpoints(self, node_id: int) -> tuple[Endpoint, ...]:
-        """Endpoints of a voter, empty when it is none."""
+        """The endpoints of a voter; empty if `node_id` is not a voter."""
         voter = self.voters.get(node_id)
         return () if voter is None else voter.endpoints
 
 
 def matches(voter: ReplicaKey, replica: ReplicaKey) -> bool:
-    """Whether `replica` is that voter. A node with a replaced disk is not (KIP-853)."""
+    """Whether `replica` is `voter`. A node whose disk was replaced does not match (KIP-853)."""
     return voter.id == replica.id and voter.directory_id in (ZERO, replica.directory_id)
 
 
 class LogView(Protocol):
-    """What the quorum reads of the metadata log. Offsets include what is not yet durable."""
+    """The quorum's read-only view of the metadata log. It includes records that are not synced yet."""
 
     @property
     def start_offset(self) -> int:
-        """First offset that is still there."""
+        """The first offset that has not been deleted."""
 
     @property
     def end_offset(self) -> int:
-        """Next offset to be written."""
+        """The offset that the next record will get."""
 
     @property
     def last_epoch(self) -> int:
-        """Epoch of the last record (or of the snapshot below an empty log); 0 for nothing."""
+        """The epoch of the last record. For an empty log it is the snapshot's epoch, or else 0."""
 
     @property
     def earliest_snapshot(self) -> OffsetAndEpoch | None:
-        """Oldest snapshot."""
+        """The end offset and epoch of the oldest snapshot, if there is one."""
 
     @property
     def latest_snapshot(self) -> OffsetAndEpoch | None:
-        """Newest snapshot."""
+        """The end offset and epoch of the newest snapshot, if there is one."""
 
     def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends, and that epoch."""
+        """The log's newest epoch that is not after `epoch`, and the offset at which it ends."""

@@ -1,6 +1,7 @@
-"""Znodes for people and tools: topics, their configs, and the members of consumer groups.
+"""Mirrors topics, their configs and the members of consumer groups in znodes, for tools to read.
 
-They are copies. They follow the real state with a short delay, and editing them has no effect.
+These znodes are only copies. They follow the real state with a short delay, and editing them has no
+effect on the cluster.
 """
 
 from __future__ import annotations
@@ -31,23 +32,25 @@ from barnabas.server.metadata_store.zookeeper.znodes import CONSUMERS, TOPIC_CON
 log = logging.getLogger("barnabas.zookeeper")
 
 Members: TypeAlias = Mapping[str, Mapping[str, frozenset[str]]]
-"""Group id to member id to the topics that it subscribes to."""
+"""Maps a group id to its member ids, and each member id to the topics that it subscribes to."""
 
 TOPIC_DELAY_MS: Final = 100
 MEMBER_INTERVAL_MS: Final = 1_000
 DENIED_PAUSE_MS: Final = 60_000
-#: Small multis, so that an append to the log never waits long behind one.
+#: A multi (ZooKeeper transaction) is kept small, so that it never delays a log append for long.
 OPERATIONS_PER_MULTI: Final = 100
 MAX_BYTES: Final = 400 * 1024
-"""Bounds one copy, and the rest of a multi. A larger copy is left empty."""
-#: Clients control names and counts; these limits keep them from filling ZooKeeper's heap.
+"""The largest copy that is written; a larger one is left empty. A multi is also sent as soon as it
+reaches this size.
+"""
+#: Clients choose names and counts. These limits keep them from filling ZooKeeper's heap.
 MAX_NAME_LENGTH: Final = 500
 MAX_MEMBERS: Final = 10_000
 MAX_SUBSCRIPTIONS: Final = 100
 
 
 class TopicCopies:
-    """/brokers/topics and /config/topics, kept by the controller of one epoch."""
+    """Keeps /brokers/topics and /config/topics up to date, for the controller of one epoch."""
 
     def __init__(self, tree: Tree, writer: LogWriter, image: Callable[[], MetadataImage]) -> None:
         self.changed = asyncio.Event()
@@ -55,11 +58,12 @@ class TopicCopies:
         self._writer = writer
         self._image = image
         self._written: dict[str, tuple[Topic, Mapping[str, str]]] = {}
-        #: Topics whose znodes have to be read before they are written; None: not even listed.
+        #: The topics whose znodes must be read before they are written, because their content is
+        #: unknown. It is None until the existing topics have been listed.
         self._unknown: set[str] | None = None
 
     async def run(self) -> None:
-        """Until cancelled. Raises `Deposed`."""
+        """Update the copies after each change, until cancelled. Raises `Deposed`."""
         while True:
             await self._tree.clock.sleep(TOPIC_DELAY_MS)
             self.changed.clear()
@@ -114,20 +118,21 @@ class TopicCopies:
 
 
 class MemberCopies:
-    """/consumers/<group>/ids/<member> for the groups that this broker coordinates.
+    """Keeps /consumers/<group>/ids/<member> up to date, for this coordinator's groups.
 
-    The members' znodes are ephemeral, so they go with the coordinator's session.
+    The members' znodes are ephemeral, so they disappear when the coordinator's session ends.
     """
 
     def __init__(self, tree: Tree, members: Callable[[], Awaitable[Members]]) -> None:
         self._tree = tree
         self._members = members
         self._session = 0
-        #: None for a group whose znodes are not known.
+        #: The members last written for each group; None if the group's znodes are in an unknown
+        #: state.
         self._written: dict[str, Mapping[str, frozenset[str]] | None] = {}
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Update the copies every `MEMBER_INTERVAL_MS`, until cancelled."""
         while True:
             await self._tree.clock.sleep(MEMBER_INTERVAL_MS)
             try:
@@ -173,12 +178,12 @@ class MemberCopies:
                 operations.append(Create(f"{ids}/{member}", body, ephemeral=True))
         await _write(tree, operations)
         if not wanted:
-            with suppress(Rejected):  # another coordinator has its members there
+            with suppress(Rejected):  # another coordinator may have members in this group
                 await tree.multi(Delete(ids), Delete(path))
 
 
 def _bounded(groups: Members) -> Members:
-    """`groups` with ids escaped as znode names, cut to the limits above."""
+    """Escape the ids in `groups` as znode names, and drop whatever exceeds the `MAX_` limits."""
     found: dict[str, dict[str, frozenset[str]]] = {}
     room = MAX_MEMBERS
     for group_id, members in groups.items():
@@ -192,7 +197,7 @@ def _bounded(groups: Members) -> Members:
 
 
 async def _read_all(tree: Tree, paths: Iterable[str]) -> dict[str, bytes]:
-    """These znodes and all below them."""
+    """Read these znodes and all their descendants, as a map from path to data."""
     found: dict[str, bytes] = {}
     waiting = list(paths)
     while waiting:
@@ -204,7 +209,10 @@ async def _read_all(tree: Tree, paths: Iterable[str]) -> dict[str, bytes]:
 
 
 def _difference(there: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[Operation]:
-    """`wanted` has parents before their children."""
+    """The operations that turn the znodes in `there` into those in `wanted`.
+
+    `wanted` must list parents before their children.
+    """
     operations: list[Operation] = [
         Delete(path) for path in sorted(there.keys() - wanted.keys(), reverse=True)
     ]

@@ -1,4 +1,28 @@
-"""A broker's ephemeral znodes: its entry in /brokers/ids, and /controller if it wins it."""
+"""Registers a broker in ZooKeeper, and elects the controller among the brokers.
+
+Three znodes are involved:
+
+| znode               | kind       | meaning                                            |
+|---------------------|------------|----------------------------------------------------|
+| `/brokers/ids/<id>` | ephemeral  | a process runs as this broker                      |
+| `/controller`       | ephemeral  | its owner is the controller, in the epoch it names |
+| `/controller_epoch` | persistent | the latest epoch; its version is the fencing token |
+
+A broker stands for election with one multi (a ZooKeeper transaction). The multi raises
+`/controller_epoch`, on condition that its version is the one that the broker has read, and creates
+`/controller`. Only one of several rivals can succeed, so an epoch has at most one controller. A
+broker learns whether it won by reading `/controller`, which also works if the multi's response was
+lost.
+
+Holding `/controller` does not make writes safe, because a paused controller may not know that it
+has lost the znode. So each of its writes to the log checks the version of `/controller_epoch` (see
+`log`). Every election changes that version, and so fences all earlier controllers.
+
+An election starts when `/controller` disappears: its owner has resigned, the owner's session has
+ended, or an operator has deleted it. Sessions take long to expire, so brokers also watch the
+controller's port. If the controller seems dead, they delete its znode in the multi that elects the
+successor. Thanks to the fencing, a wrong suspicion costs an election and no data.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +53,11 @@ PING_MS = 300
 
 
 async def register(tree: Tree, identity: Identity, *, restarting: bool) -> bool:
-    """Hold and watch this broker's znode. False while another process holds it.
+    """Create and watch this broker's znode. Returns False while another process holds it.
 
-    A process that is `restarting` replaces a znode with its own directory ids: it has their locks,
-    so the znode's creator is dead, and its session need not be waited out.
+    This process replaces a znode that it created in an earlier session. If it is `restarting`, it
+    also replaces one that names any of its directory ids. It holds the locks on those directories,
+    so the znode's creator is dead, and there is no need to wait for that session to expire.
     """
     path = f"{znodes.BROKER_IDS}/{identity.broker_id}"
     while True:
@@ -57,7 +82,7 @@ async def register(tree: Tree, identity: Identity, *, restarting: bool) -> bool:
 
 
 async def read_epoch(tree: Tree) -> tuple[int, int]:
-    """The controller epoch, and the version of its znode."""
+    """Read the controller epoch, and the version of its znode."""
     found = await tree.need(znodes.CONTROLLER_EPOCH)
     if not found.data.strip().isdigit():
         raise tree.lost(f"{znodes.CONTROLLER_EPOCH} is damaged")
@@ -65,11 +90,13 @@ async def read_epoch(tree: Tree) -> tuple[int, int]:
 
 
 async def run_for_controller(tree: Tree, identity: Identity, replacing: int | None) -> None:
-    """Try to create /controller and raise the epoch, in one multi; /controller tells who won.
+    """Try to raise the epoch and create /controller, in one multi. Read /controller for the result.
 
-    `replacing`: the epoch of a controller whose znode is still there and who is known not to act.
+    `replacing` is None if there is no /controller. Otherwise it is the epoch in that znode, whose
+    controller is believed to be gone. The multi then deletes the znode first.
     """
     epoch, version = await read_epoch(tree)
+    # If the epoch has moved on, make sure that /controller is not a newer controller's znode.
     if replacing not in (None, epoch):
         found = await tree.get(znodes.CONTROLLER)
         if found is None or znodes.controller_of(found.data).epoch != replacing:
@@ -84,12 +111,17 @@ async def run_for_controller(tree: Tree, identity: Identity, replacing: int | No
 
 
 async def wait_for_death(connector: Connector, endpoint: Endpoint, silence_ms: int | None) -> None:
-    """Return when a port that has accepted a connection refuses one, or has then not answered for
-    `silence_ms`. Without that limit, the controller's session with ZooKeeper decides about silence.
+    """Return when the controller at `endpoint` seems dead.
 
-    A mistake costs an election and nothing else, since the epoch fences the old controller. A broker
-    that has never reached the controller does not depose it, so a cut link costs one election.
-    Time is counted in checks: a pause of this process does not count as the controller's silence.
+    It seems dead if its port refuses a connection, or if it has not responded for `silence_ms`.
+    When `silence_ms` is None, a silent controller is left to the expiry of its ZooKeeper session.
+
+    A mistake costs only an election, because the new epoch fences the old controller. Neither sign
+    counts until the port has accepted a connection once. A broker that cannot reach the next
+    controller either therefore does not depose it too, and a cut link costs just one election.
+
+    Silence is measured by counting checks and not by the clock, so that a pause of this process is
+    not blamed on the controller.
     """
     peer = connector.peer(*endpoint, purpose="controller-watch")
     clock = connector.ports.clock

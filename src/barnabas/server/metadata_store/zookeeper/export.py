@@ -1,4 +1,7 @@
-"""The metadata of a stopped cluster on ZooKeeper, Kafka's or ours, as a new cluster's first records."""
+"""Converts the metadata of a stopped cluster on ZooKeeper into a new cluster's first records.
+
+The stopped cluster may be one of Apache Kafka or of Barnabas.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,11 @@ from barnabas.wire.message import Message
 
 
 class Export(NamedTuple):
-    """`records` register no broker and name no leader. `notes` say what is left out."""
+    """The metadata that was read from a stopped cluster.
+
+    `records` register no brokers and name no partition leaders. `notes` describe what was left out.
+    `of_kafka` is true if the cluster was Apache Kafka's.
+    """
 
     cluster_id: str
     of_kafka: bool
@@ -72,7 +79,10 @@ async def _read_image(tree: Tree) -> MetadataImage:
 
 
 def _without_brokers(image: MetadataImage) -> Iterator[Message]:
-    """Broker epochs are offsets of the old log, so the brokers register again."""
+    """The image's records without broker registrations, partition leaders and directories.
+
+    Broker epochs are offsets in the old log, so the brokers must register again.
+    """
     for record in image._replace(cluster=ClusterImage.empty()).records():
         if isinstance(record, PartitionRecord):
             record.leader = NO_LEADER

@@ -39,7 +39,8 @@ _UNFINISHED: Final = {
     "/migration": "a migration to KRaft has begun: finish it or roll it back",
     "/admin/reassign_partitions": "a reassignment is under way: start the cluster and let it end",
 }
-_ACL_ROOTS: Final = {"/kafka-acl": 3, "/kafka-acl-extended/prefixed": 4}  # to the pattern type
+# Each root's ACL pattern type.
+_ACL_ROOTS: Final = {"/kafka-acl": 3, "/kafka-acl-extended/prefixed": 4}
 _PERMISSIONS: Final = {"deny": 2, "allow": 3}
 _OPERATIONS: Final = {each.name.replace("_", "").lower(): each.value for each in Operation}
 _RESOURCES: Final = {each.name.replace("_", "").lower(): each.value for each in ResourceType}
@@ -47,7 +48,10 @@ _MECHANISMS: Final = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
 
 
 class KafkaTree:
-    """`read` fills `records`, and `notes` with a sentence for each thing that is left out."""
+    """Converts the znodes of one Kafka cluster.
+
+    `read` fills `records`, and adds a sentence to `notes` for each thing that it leaves out.
+    """
 
     def __init__(self, tree: Tree, new_id: Callable[[], bytes]) -> None:
         self.records: list[Message] = bootstrap_records()
@@ -56,7 +60,10 @@ class KafkaTree:
         self._new_id = new_id
 
     async def read(self, on_topic: Callable[[int], None]) -> None:
-        """`on_topic` gets a 1 for each topic. Raises ZooKeeperError."""
+        """Read the whole cluster. Raises ZooKeeperError.
+
+        `on_topic(1)` is called after each topic, to report progress.
+        """
         tree = self._tree
         for path, what in _UNFINISHED.items():
             if await tree.get(path) is not None:
@@ -174,7 +181,10 @@ class KafkaTree:
 def _partition(
     topic_id: bytes, number: str, topic: Mapping[str, Any], state: Mapping[str, Any]
 ) -> PartitionRecord:
-    """Without a leader and in a new epoch: the state may still name the stopped leader."""
+    """Build a partition's record, without a leader and in a new leader epoch.
+
+    The old leader is dropped because the state znode may still name a broker that has stopped.
+    """
     replicas = [int(each) for each in topic["partitions"][number]]
     return PartitionRecord(
         partition_id=int(number),
@@ -204,7 +214,7 @@ def _credential(user: str, mechanism: str, text: str) -> UserScramCredentialReco
 
 
 def _unusable(resource_type: int, name: str, value: str) -> str | None:
-    """Why a dynamic config cannot be taken over."""
+    """The reason why a dynamic config cannot be imported; None if it can."""
     key = definitions.TOPIC.get(name) if resource_type == TOPIC else dynamic.key_of(name)
     if key is None:
         return "Kafka 4 has no such config."
@@ -222,7 +232,7 @@ def _reading(path: str) -> Iterator[None]:
     try:
         yield
     except (KeyError, ValueError, TypeError, AttributeError) as error:
-        # Not the error's text: it may quote a secret.
+        # Report only the error's type, because its text may quote a secret.
         raise ZooKeeperError(
             f"The znode {path} is not as Kafka writes it ({type(error).__name__}). Mend or delete it."
         ) from error

@@ -1,4 +1,4 @@
-"""`ZooKeeperClient` over kazoo, whose threads report to the event loop."""
+"""Implements `ZooKeeperClient` with kazoo, and passes results from its threads to the event loop."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ TICK_S: Final = 0.25
 REOPEN_S: Final = 1.0
 CLOSE_TIMEOUT_S: Final = 2.0
 CONNECT_TIMEOUT_S: Final = 3.0
-#: kazoo's pauses double without limit by default, and then outlast the session.
+#: Limits the pause between connection attempts. By default kazoo doubles it without limit, until it
+#: is longer than the session.
 RETRY: Final = {"max_tries": -1, "delay": 0.05, "max_delay": 0.5}
 
 _ACLS: Final = {
@@ -63,10 +64,11 @@ _UNKNOWN_OUTCOME: Final = (
 
 
 class KazooAdapter:
-    """See `ZooKeeperClient`.
+    """A `ZooKeeperClient` that wraps a kazoo client.
 
     kazoo's thread keeps a session alive even if the event loop hangs. So a watchdog thread ends the
-    session once the loop has not answered for a session timeout, and opens a new one when it does.
+    session once the event loop has not responded for a session timeout. It opens a new session when
+    the event loop runs again.
     """
 
     def __init__(self, settings: ZooKeeperSettings) -> None:
@@ -86,13 +88,13 @@ class KazooAdapter:
 
     @property
     def problem(self) -> str:
-        """See `ZooKeeperClient`."""
+        """Why the last attempt to connect or log in failed; may be empty."""
         if self._login_failed:
             return f"the login as {self._settings.username} was refused; check {PASSWORD}"
         return self._warnings.text
 
     async def get(self, path: str, *, watch: bool = False) -> Znode | None:
-        """See `ZooKeeperClient`."""
+        """Read a znode; None if it is missing. A watch on a missing znode fires when it is created."""
         client, watcher = self._client, self._fired if watch else None
         while (found := await self._ask(client.get_async, path, watcher)) is None:
             if not watch or await self._ask(client.exists_async, path, watcher) is None:
@@ -101,13 +103,13 @@ class KazooAdapter:
         return Znode(data or b"", stat.version, stat.ephemeralOwner)
 
     async def children(self, path: str, *, watch: bool = False) -> list[str] | None:
-        """See `ZooKeeperClient`."""
+        """The sorted names of a znode's children; None if the znode is missing."""
         watcher = self._fired if watch else None
         names = await self._ask(self._client.get_children_async, path, watcher)
         return None if names is None else sorted(names)
 
     async def multi(self, operations: Sequence[Operation]) -> None:
-        """See `ZooKeeperClient`."""
+        """Apply all the operations or none. Raises `Rejected`."""
         multi = self._client.transaction()
         for each in operations:
             if isinstance(each, Create):
@@ -118,7 +120,7 @@ class KazooAdapter:
                 multi.delete(each.path, each.version)
             else:
                 multi.check(each.path, each.version)
-        # A failed multi raises nothing: its results are exceptions.
+        # kazoo does not raise for a failed multi. It returns exceptions among the results.
         results = await self._ask(lambda _: multi.commit_async(), operations[0].path)
         for index, result in enumerate(results):
             if type(result) in _REASONS:
@@ -127,18 +129,18 @@ class KazooAdapter:
                 raise _translated(result, operations[index].path)
 
     async def sync(self) -> None:
-        """See `ZooKeeperClient`."""
+        """Wait until the connected server has caught up with the ensemble's leader."""
         await self._ask(self._client.sync_async, "/")
 
     async def close(self) -> None:
-        """See `ZooKeeperClient`. Does not wait long for an ensemble that is away."""
+        """End the session, waiting at most `CLOSE_TIMEOUT_S` if ZooKeeper does not respond."""
         self._closing.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self._closed.wait()
 
     async def _ask(self, request: Callable[..., Any], path: str, *arguments: object) -> Any:
-        """The result of a request; None for a missing znode."""
+        """Send a kazoo request. Returns its result, or None for a missing znode."""
         if not self.session or self._closing.is_set():
             raise Disconnected
         answer: asyncio.Future[Any] = self._loop.create_future()
@@ -161,10 +163,10 @@ class KazooAdapter:
                 answer.set_result(exceptions.ConnectionLoss())
         self.on_change(None)
 
-    # On other threads
+    # These methods run on kazoo's threads or on the watchdog thread
 
     def _post(self, callback: Callable[..., None], *arguments: object) -> None:
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress(RuntimeError):  # the event loop is closed
             self._loop.call_soon_threadsafe(callback, *arguments)
 
     def _fired(self, event: Any) -> None:
@@ -185,7 +187,8 @@ class KazooAdapter:
             self._post(self._loop_answered.set)
             if self._closing.wait(TICK_S):
                 break
-            # Ticks are counted, not time: a process that was stopped as a whole starts at zero.
+            # Count ticks and not clock time, so that a pause of the whole process is not mistaken
+            # for a hung event loop.
             silent_s = 0.0 if self._loop_answered.is_set() else silent_s + TICK_S
             closed_s = closed_s + TICK_S if client.client_state == KeeperState.CLOSED else 0.0
             with suppress(exceptions.KazooException, OSError):
@@ -203,7 +206,7 @@ class KazooAdapter:
 
 
 class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
-    """Connects with our TLS context, which reads Java's key stores as well as PEM."""
+    """A kazoo handler that connects with our TLS context, which reads Java key stores and PEM."""
 
     def __init__(self, settings: ZooKeeperSettings) -> None:
         super().__init__()
@@ -219,13 +222,16 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         return plain if context is None else context.wrap_socket(plain, server_hostname=hostname)
 
     def select(self, readers: list[Any], *others: Any) -> Any:
-        """Bytes that TLS has decrypted already are readable, too."""
+        """Like `select`, but a TLS socket with already decrypted bytes counts as readable too."""
         ready = [each for each in readers if isinstance(each, ssl.SSLSocket) and each.pending()]
         return (ready, [], []) if ready else super().select(readers, *others)
 
 
 class _LastWarning(logging.Handler):
-    """kazoo warns at every attempt to connect; only the last reason is of use."""
+    """Keeps kazoo's latest warning, and logs it at debug level.
+
+    kazoo warns at every attempt to connect, and only the last reason is useful.
+    """
 
     text = ""
 
@@ -240,7 +246,7 @@ def _make_client(settings: ZooKeeperSettings, warnings: logging.Handler) -> Any:
             client_context(settings.tls)
         except SecurityConfigError as error:
             raise ZooKeeperError(f"TLS to ZooKeeper: {error}") from error
-    logger = logging.Logger("kazoo", logging.WARNING)  # one for each client
+    logger = logging.Logger("kazoo", logging.WARNING)  # not registered: each client has its own
     logger.addHandler(warnings)
     login: dict[str, object] = {}
     if settings.username is not None and settings.login == "digest":

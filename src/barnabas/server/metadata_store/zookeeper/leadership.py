@@ -1,4 +1,8 @@
-"""`Leadership`: what the controller of one epoch writes to ZooKeeper."""
+"""`Leadership`: the controller's writes to ZooKeeper during one epoch.
+
+Three tasks append the log, write snapshots, and update the copies of topics. An *entry* is one
+znode of the log, and holds one or more batches (see `log`).
+"""
 
 from __future__ import annotations
 
@@ -16,13 +20,17 @@ from barnabas.server.metadata_store.zookeeper.copies import TopicCopies
 
 SNAPSHOT_ENTRIES = 1_000
 SNAPSHOT_BYTES = 4 * 1024 * 1024
-"""ZooKeeper keeps all znodes in its heap, so the log is cut sooner than one on a disk."""
+"""A snapshot is due after this many bytes, or after `SNAPSHOT_ENTRIES` entries. ZooKeeper keeps all
+znodes in its heap, so this log is trimmed sooner than one on a disk.
+"""
 
 
 class Leadership:
-    """One append is in flight at a time; what queues meanwhile goes into the next.
+    """Queues the controller's batches, and writes them to ZooKeeper.
 
-    `on_commit` gets the new end of the log. It all ends when its `tasks` are cancelled.
+    One append is in flight at a time. Batches that queue up meanwhile share the next entry.
+    `on_commit` is called with the log's new end after each append. To end the leadership, cancel
+    its `tasks`.
     """
 
     def __init__(
@@ -46,7 +54,7 @@ class Leadership:
         self._due: asyncio.Queue[MetadataImage] = asyncio.Queue(1)
 
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
-        """Coroutines to run concurrently. They raise `Deposed`."""
+        """The coroutines that do the writing, to be run concurrently. They raise `Deposed`."""
         return [self._write_log(), self._write_snapshots(), self._copies.run()]
 
     def append(self, batch: bytearray, header: BatchHeader) -> None:
@@ -56,10 +64,11 @@ class Leadership:
         self._queued.set()
 
     def applied(self, image: MetadataImage) -> None:
-        """The committed image has changed."""
+        """Schedule an update of the copies for a new committed image, and a snapshot if one is due."""
         self._copies.changed.set()
         due = self._entries >= SNAPSHOT_ENTRIES or self._bytes >= self._snapshot_bytes
-        # Readers go on from a snapshot's end, so an entry must begin there.
+        # Readers continue with the entry that begins at a snapshot's end, so a snapshot must not
+        # end inside an entry.
         if due and image.provenance.offset + 1 == self._committed and not self._due.full():
             self._entries = self._bytes = 0
             self._due.put_nowait(image)

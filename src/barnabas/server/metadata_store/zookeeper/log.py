@@ -1,12 +1,27 @@
-"""The metadata log as znodes.
+"""Stores the metadata log as znodes, and fences the writes of deposed controllers.
 
-    /barnabas/head               the end offset; its version orders the appends
-    /barnabas/snapshot           the newest snapshot: end offset, epoch, and its parts
-    /barnabas/log/<base offset>  whole batches, or the names of the parts of a large one
-    /barnabas/parts/<offset>-…   pieces of 512 KiB; they count only once something names them
+| znode                       | content                                                          |
+|-----------------------------|------------------------------------------------------------------|
+| /barnabas/head              | the log's end offset; the znode's version orders the appends     |
+| /barnabas/snapshot          | the newest snapshot's end offset and epoch, and its parts' names |
+| /barnabas/log/<base offset> | an *entry*: whole batches, or the names of a large batch's parts |
+| /barnabas/parts/<offset>-…  | a *part*: up to 512 KiB of a snapshot or of a large batch        |
 
-An append is one multi that checks the version of /controller_epoch, moves the head and creates the
-entry. Its success is the commit, so readers see only committed batches and nothing is truncated.
+An append is one multi (a ZooKeeper transaction) with three operations:
+
+1. Check that /controller_epoch still has the version that this controller's election gave it. Every
+   election changes the version, so a deposed controller cannot write, even if it does not know that
+   it is deposed.
+2. Move the head, on condition that it has the expected version. An append that is sent again after
+   a lost connection therefore cannot be applied twice.
+3. Create the entry.
+
+The success of the multi is the commit. Readers see only committed batches, and the log is never
+truncated.
+
+Parts are written first, each in its own multi. They count only once an entry or the snapshot znode
+names them, so an interrupted write does no harm. A new snapshot deletes only what precedes the
+previous snapshot. A reader that finds its next entry deleted loads the snapshot instead.
 """
 
 from __future__ import annotations
@@ -41,7 +56,7 @@ PARTS: Final = f"{PRIVATE}/parts"
 FORMAT: Final = 1
 
 PART_BYTES = 512 * 1024
-"""ZooKeeper drops the connection at a request of 1 MiB."""
+"""The size of a part. ZooKeeper drops the connection when a request reaches 1 MiB."""
 DELETES_PER_MULTI: Final = 200
 _SKELETON: Final = (
     "/cluster",
@@ -59,7 +74,7 @@ class Deposed(Exception):
 
 
 class Head(NamedTuple):
-    """The end of the log, and the version of the znode that says so."""
+    """The content of the head znode: the log's end offset, with the znode's version."""
 
     end_offset: int
     version: int
@@ -72,7 +87,7 @@ async def read_cluster_id(tree: Tree) -> str | None:
 
 
 async def read_head(tree: Tree, *, watch: bool = False) -> Head:
-    """Raises ZooKeeperError if the head is gone, or of a later release."""
+    """Read the head. Raises ZooKeeperError if it is missing, damaged or from a later release."""
     found = await tree.need(HEAD, watch=watch)
     body = znodes.decode(found.data, HEAD)
     if body.get("version") != FORMAT or not isinstance(body.get("end"), int):
@@ -85,7 +100,8 @@ async def read_entry(tree: Tree, offset: int) -> list[tuple[bytes, BatchHeader]]
     path = _entry_path(offset)
     found = await tree.get(path)
     data = None if found is None else found.data
-    if data is not None and data.startswith(b"{"):  # a batch begins with the zeros of its offset
+    # This is JSON that names parts. A batch would begin with the leading zeros of its offset.
+    if data is not None and data.startswith(b"{"):
         data = await _read_parts(tree, znodes.decode(data, path))
     if data is None:
         return None
@@ -104,7 +120,10 @@ async def read_entry(tree: Tree, offset: int) -> list[tuple[bytes, BatchHeader]]
 
 
 async def read_snapshot_data(tree: Tree) -> tuple[bytes, Provenance]:
-    """The newest snapshot, for `image_of`."""
+    """Read the newest snapshot's bytes and its position in the log, to pass to `image_of`.
+
+    If a newer snapshot replaces it during the read, that one is read instead.
+    """
     version = -1
     while (found := await tree.need(SNAPSHOT)).version != version:
         version, body = found.version, znodes.decode(found.data, SNAPSHOT)
@@ -114,14 +133,14 @@ async def read_snapshot_data(tree: Tree) -> tuple[bytes, Provenance]:
 
 
 def image_of(data: bytes, provenance: Provenance) -> MetadataImage:
-    """What a snapshot holds. Raises MetadataError."""
+    """Decode a snapshot into an image. Raises MetadataError."""
     delta = MetadataDelta(MetadataImage.empty())
     content = read_snapshot(data, delta.replay)
     return delta.apply(provenance._replace(timestamp_ms=content.last_contained_timestamp_ms))
 
 
 def snapshot_of(image: MetadataImage, now_ms: int) -> bytes:
-    """Serialize `image` as a snapshot; the reverse of `image_of`."""
+    """Serialise `image` as a snapshot; the reverse of `image_of`."""
     batches = write_snapshot(
         image.records(),
         epoch=image.provenance.epoch,
@@ -133,16 +152,17 @@ def snapshot_of(image: MetadataImage, now_ms: int) -> bytes:
 
 
 def first_image(records: Iterable[Message], now_ms: int) -> MetadataImage:
-    """The image with which a cluster begins."""
+    """Build a new cluster's first image from `records`."""
     delta = MetadataDelta(MetadataImage.empty())
     delta.replay_all(records)
     return delta.apply(Provenance(0, 0, now_ms))
 
 
 async def found_cluster(tree: Tree, cluster_id: str, image: MetadataImage, unique: str) -> None:
-    """Create a cluster that begins with `image`, unless another process is first.
+    """Create a cluster that begins with `image`, unless another process creates one first.
 
-    The cluster exists from the last multi on, so an interrupted attempt can be repeated.
+    The cluster exists only once the last multi has succeeded, so an interrupted attempt can be
+    repeated.
     """
     await tree.ensure(_SKELETON)
     end = image.provenance.offset + 1
@@ -163,10 +183,12 @@ async def found_cluster(tree: Tree, cluster_id: str, image: MetadataImage, uniqu
 
 
 class LogWriter:
-    """The writes of the controller of one epoch. Each raises `Deposed` once another is elected.
+    """Writes the log and its snapshots for the controller of one epoch.
 
-    After a lost connection the same request is sent again. This is the epoch's only writer, so a
-    conflict on anything but the epoch means that the first attempt was stored.
+    Every write includes the `fence` check, and raises `Deposed` once another controller is elected.
+
+    After a lost connection the same request is sent again. The epoch has no other writer, so a
+    conflict in any operation but the fence means that the first attempt was stored.
     """
 
     def __init__(self, tree: Tree, epoch: int, epoch_version: int, head: Head) -> None:
@@ -185,20 +207,23 @@ class LogWriter:
                 SetData(HEAD, _head_body(end_offset), version), Create(_entry_path(base), data)
             )
         except Rejected:
+            # The first attempt was probably stored, and its response lost. The head shows whether
+            # it was.
             await tree.retry(tree.client.sync)
             if await tree.retry(partial(read_head, tree)) != (end_offset, version + 1):
-                await self._write()  # the next controller may have appended since
+                # Check the fence alone. It raises `Deposed` if a new controller has moved the head.
+                await self._write()
                 raise tree.lost(f"{HEAD} was changed by somebody else") from None
         self._head = Head(end_offset, version + 1)
 
     async def entries_since_snapshot(self) -> int:
-        """How many entries a new broker has to read."""
+        """The number of entries after the newest snapshot, which a starting broker has to read."""
         first = f"{await self._snapshot_end():020}"
         names = await self._tree.retry(partial(self._tree.children, LOG))
         return sum(name >= first for name in names)
 
     async def write_snapshot(self, data: bytes, provenance: Provenance) -> None:
-        """Store a snapshot, and delete what lies before the previous one."""
+        """Store a snapshot, and delete the entries and parts that precede the previous snapshot."""
         tree, end = self._tree, provenance.offset + 1
         previous = f"{await self._snapshot_end():020}"
         parts = await self._write_parts(f"{end:020}-snapshot-{self.epoch}", data)
@@ -211,7 +236,7 @@ class LogWriter:
                 try:
                     await self._write(*old[at : at + DELETES_PER_MULTI])
                 except Rejected:
-                    continue  # the first attempt has deleted them
+                    continue  # an attempt whose response was lost has deleted them already
 
     async def _snapshot_end(self) -> int:
         found = await self._tree.retry(partial(self._tree.need, SNAPSHOT))

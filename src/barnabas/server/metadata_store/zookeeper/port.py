@@ -1,4 +1,8 @@
-"""The port to a ZooKeeper ensemble. `kazoo_client.py` is the real one; the simulator has a model."""
+"""The interface to a ZooKeeper ensemble.
+
+`kazoo_client.py` implements it for real servers, and the simulator has a model of one. A *multi* is
+ZooKeeper's transaction: a list of operations that all succeed or all fail.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ class ZooKeeperError(Exception):
 
 
 class Disconnected(Exception):
-    """No answer came. A write may or may not have been stored."""
+    """A request got no response. If it was a write, it may or may not have been stored."""
 
 
 class Reason(Enum):
@@ -44,7 +48,7 @@ class ZnodeAcl(Enum):
 
 
 class Znode(NamedTuple):
-    """`owner` is the session of an ephemeral znode, else 0."""
+    """A znode as it was read. `owner` is the session id of an ephemeral znode, and 0 for others."""
 
     data: bytes
     version: int
@@ -61,7 +65,7 @@ class Create(NamedTuple):
 
 
 class SetData(NamedTuple):
-    """Replace a znode's data; version -1 is any."""
+    """Replace a znode's data, if it has `version`. -1 matches any version."""
 
     path: str
     data: bytes
@@ -69,7 +73,7 @@ class SetData(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Delete a znode; version -1 is any."""
+    """Delete a znode, if it has `version`. -1 matches any version."""
 
     path: str
     version: int = -1
@@ -86,14 +90,15 @@ Operation: TypeAlias = Create | SetData | Delete | Check
 
 
 class ZooKeeperClient(Protocol):
-    """One client, which reconnects and opens new sessions by itself. Paths include the chroot.
+    """A ZooKeeper client that reconnects and opens new sessions by itself.
 
-    Requests raise `Disconnected` at once while there is no connection, and `ZooKeeperError` when
-    access is denied. A watch fires once, and is lost with the connection.
+    Paths include the chroot. Requests raise `Disconnected` immediately while there is no
+    connection, and `ZooKeeperError` when access is denied. A watch fires once, and is lost with the
+    connection.
     """
 
     on_change: Callable[[str | None], None]
-    """Gets the path of a watch that fired, or None when the connection came or went."""
+    """Called with the path of a watch that fired, or with None when the connection changes."""
 
     @property
     def session(self) -> int:
@@ -104,23 +109,23 @@ class ZooKeeperClient(Protocol):
         """Why the last attempt to connect failed; may be empty."""
 
     async def get(self, path: str, *, watch: bool = False) -> Znode | None:
-        """None if the znode is missing; a watch then fires when it is created."""
+        """Read a znode; None if it is missing. A watch on a missing znode fires when it is created."""
 
     async def children(self, path: str, *, watch: bool = False) -> list[str] | None:
-        """Sorted names; None if the znode is missing."""
+        """The sorted names of a znode's children; None if the znode is missing."""
 
     async def multi(self, operations: Sequence[Operation]) -> None:
-        """All or nothing, and below 1 MiB in all. Raises `Rejected`."""
+        """Apply all the operations or none. They must total less than 1 MiB. Raises `Rejected`."""
 
     async def sync(self) -> None:
-        """Later reads see all that the ensemble has committed by now."""
+        """Wait until later reads are sure to see everything that the ensemble has committed so far."""
 
     async def close(self) -> None:
         """End the session, which removes its ephemeral znodes."""
 
 
 def open_client(settings: ZooKeeperSettings) -> ZooKeeperClient:
-    """A client on the running loop that has begun to connect. Raises `ZooKeeperError`."""
+    """Create a client on the running event loop, and start connecting. Raises `ZooKeeperError`."""
     try:
         from barnabas.server.metadata_store.zookeeper.kazoo_client import KazooAdapter
     except ModuleNotFoundError as error:

@@ -1,8 +1,32 @@
 """`ZooKeeperStore`: the `MetadataStore` of a broker that runs on ZooKeeper.
 
-One task reconciles the broker with the znodes whenever a watch fires or the connection changes: it
-holds the broker's znode, reads the log and takes part in elections. While the broker is the
-controller, a `Leadership` writes the log instead. All methods run on the event loop.
+One task (`_run`) keeps the broker in step with the znodes. A watch that fires marks one subject as
+stale, and a change of the connection marks them all. The task then refreshes the stale ones in
+order: the session, this broker's znode, the list of brokers, the log, and the controller. Each step
+reads the current znodes, so a missed or repeated notification does no harm.
+
+| state        | fields               | the broker                                          |
+|--------------|----------------------|-----------------------------------------------------|
+| unregistered | not `_registered`    | reads the log; has no znode in /brokers/ids         |
+| follower     | `_registered`        | reads the log; stands if the controller is gone     |
+| controller   | `_leadership` is set | writes the log; decides once `active` is true       |
+| cut off      | `_away`              | has lost ZooKeeper for a third of a session timeout |
+| retired      | `_retired`           | is shutting down; reads the log, and never stands   |
+
+A follower becomes the controller when it owns /controller (see `election`). It steps down when it
+loses that znode, when a write is fenced (`Deposed`), when it is cut off, and when it resigns.
+
+The rules, and their reasons:
+
+- A new controller reads the log up to its head before it writes. The election has fenced all
+  earlier controllers (see `log`), so the head cannot move any more, and no change is missed.
+- A broker leads an epoch only once (`_spent_epoch`). After it steps down, one of its appends may
+  still be in flight. Only a new epoch fences that append, so it must win a new election first.
+- `high_watermark` never goes back. If ZooKeeper's log is shorter than what this broker has read,
+  ZooKeeper has lost data, and the store fails.
+- A broker that is cut off knows no controller, but keeps its image. Its partitions keep serving.
+
+All methods run on the event loop.
 """
 
 from __future__ import annotations
@@ -43,9 +67,10 @@ log = logging.getLogger("barnabas.zookeeper")
 T = TypeVar("T")
 
 HAND_OVER_S: Final = 1.0
-#: A broker that is still starting answers no requests, so it lets the others run first.
+#: How long a broker that is still starting waits before it stands for controller. It cannot serve
+#: requests yet, so it lets running brokers win.
 STARTING_DELAY_MS: Final = 500
-#: The longest session that ZooKeeper grants with its usual tick.
+#: The longest session timeout that ZooKeeper grants with its usual tickTime.
 LONGEST_SESSION_MS: Final = 40_000
 _SESSION: Final = "session"
 _OWN_ZNODE: Final = "own znode"
@@ -53,7 +78,7 @@ _EVERYTHING: Final = frozenset({_SESSION, _OWN_ZNODE, BROKER_IDS, CONTROLLER, HE
 
 
 class _Contact(NamedTuple):
-    """When a request to ZooKeeper was sent, and in which session."""
+    """The session in which a request to ZooKeeper was sent, and the time on both clocks."""
 
     session: int
     monotonic_ms: int
@@ -61,7 +86,10 @@ class _Contact(NamedTuple):
 
 
 class ZooKeeperStore:
-    """See the module. `on_failed(error)` is called once if the store fails."""
+    """Keeps the metadata in ZooKeeper. The module's docstring has its states and rules.
+
+    `on_failed(error)` is called once if the store fails.
+    """
 
     kraft_version = 0
 
@@ -75,12 +103,14 @@ class ZooKeeperStore:
         self.tree = tree
         self.controller = ActiveController()
         self.admit: Callable[[MetadataImage, MetadataImage], None] = lambda _old, _new: None
-        #: The brokers that have a session, and what is called when they change.
+        #: The brokers that have a znode in /brokers/ids. `on_brokers_change` is called after each
+        #: update.
         self.live_brokers: frozenset[int] = frozenset()
         self.on_brokers_change: Callable[[], None] = lambda: None
-        #: Whether the broker's listeners answer requests.
+        #: Whether this broker's listeners are serving requests.
         self.serving = False
-        #: A controller that is silent for this long is replaced; None leaves that to its session.
+        #: A controller that is silent for this long is replaced. With None, a silent controller
+        #: stays until its ZooKeeper session expires.
         self.controller_silence_ms: int | None = None
         #: The end of the log as far as it has been read or written.
         self.high_watermark = 0
@@ -97,13 +127,15 @@ class ZooKeeperStore:
         self._changed = asyncio.Event()
         self._identity: Identity | None = None
         self._registered = self._joined = False
-        #: The last answered request of the session that holds this broker's znode.
+        #: The latest successful request in the session that holds this broker's znode.
         self._confirmed = _Contact(-1, 0, 0)
-        #: How long that proves the session alive. ZooKeeper's own clients allow the same share.
+        #: How long the session is sure to last after such a request: two thirds of its timeout, as
+        #: ZooKeeper's own clients assume.
         self._certain_ms = min(tree.settings.session_timeout_ms, LONGEST_SESSION_MS) * 2 // 3
-        #: What /controller says.
+        #: The controller that /controller names.
         self._elected = ActiveController()
-        #: The last epoch that this broker has led, or whose controller it knows to be dead.
+        #: The latest epoch that this broker has led, or whose controller it believes dead. A
+        #: /controller znode of that epoch may be replaced.
         self._spent_epoch = -1
         self._leadership: Leadership | None = None
         self._leading: list[asyncio.Task[None]] = []
@@ -125,12 +157,12 @@ class ZooKeeperStore:
 
     @property
     def end_offset(self) -> int:
-        """End of what is appended."""
+        """The end offset of the log, including the batches that this controller has queued."""
         return self.high_watermark if self._leadership is None else self._leadership.end_offset
 
     @property
     def leader_id(self) -> int:
-        """The controller, -1 when not known."""
+        """The id of the controller; -1 if none is known."""
         return self.controller.node_id
 
     @property
@@ -140,17 +172,24 @@ class ZooKeeperStore:
 
     @property
     def state(self) -> str:
-        """This broker's role, in a word."""
+        """This broker's role: "leader", "follower" or "disconnected"."""
         if not self.tree.client.session:
             return "disconnected"
         return "leader" if self.active else "follower"
 
     def certain_lead_ms(self) -> int | None:
-        """See `MetadataStore`. Other brokers replace a silent controller before its session ends."""
+        """For how many milliseconds no other controller can be elected.
+
+        This is at most a second, because other brokers replace a silent controller before its
+        session expires.
+        """
         return min(1_000, self.certain_session_ms())
 
     def certain_session_ms(self) -> int:
-        """See `MetadataStore`. Only the wall clock runs while a machine is suspended."""
+        """For how many milliseconds this broker's session is sure to last.
+
+        Both clocks are checked, because only the wall clock advances while a machine is suspended.
+        """
         if not self._registered or self._confirmed.session != self.tree.client.session:
             return 0
         now, then = self._contact(), self._confirmed
@@ -171,33 +210,36 @@ class ZooKeeperStore:
         return False
 
     def subscribe(self, publisher: Publisher) -> None:
-        """See `MetadataStore`."""
+        """Call `publisher` with each committed change of the image."""
         self._fold.publishers.append(publisher)
 
     def on_controller_change(self, callback: Callable[[ActiveController], None]) -> None:
-        """See `MetadataStore`."""
+        """Call `callback` whenever `controller` changes."""
         self._watchers.append(callback)
 
     def advertise(self, endpoints: Sequence[Endpoint]) -> None:
-        """There are no controller listeners here; see `join`."""
+        """Do nothing, because there are no controller listeners. `join` sets the endpoints."""
 
     # Lifecycle
 
     async def start(self) -> None:
-        """See `MetadataStore`."""
+        """Start the tasks that follow the znodes and confirm the session."""
         self.tree.client.on_change = self._noticed
         self.spawn(self._run())
         self.spawn(self._confirm_session())
 
     async def caught_up(self) -> None:
-        """Return once `image` holds all that is committed now."""
+        """Wait until `image` has everything that is committed at the time of the call."""
         await self._fold.caught_up()
         await self.tree.retry(self.tree.client.sync)
         head = await self.tree.retry(lambda: metadata_log.read_head(self.tree))
         await self._until(lambda: self.image.provenance.offset + 1 >= head.end_offset)
 
     async def join(self, identity: Identity) -> None:
-        """Enter /brokers/ids and the elections. Raises ZooKeeperError if the id is taken."""
+        """Register this broker in /brokers/ids, and start taking part in elections.
+
+        Raises ZooKeeperError if another process keeps holding the broker's id.
+        """
         self._identity = identity
         self._refresh(_OWN_ZNODE)
         while not self._joined:
@@ -217,13 +259,17 @@ class ZooKeeperStore:
         *,
         urgent: bool = False,
     ) -> T:
-        """See `MetadataStore`."""
+        """Make a decision and wait for its commit. See `MetadataStore.submit`."""
         if self._stopped:
             raise _not_controller()
         return await self._fold.submit(decide, pace, urgent=urgent)
 
     async def resign(self) -> None:
-        """See `MetadataStore`."""
+        """Stand for no more elections.
+
+        If this broker is the controller and others are running, it also deletes /controller and
+        waits briefly for a successor.
+        """
         self._retired = True
         leadership = self._leadership
         if leadership is None or len(self.live_brokers) < 2:
@@ -236,7 +282,7 @@ class ZooKeeperStore:
                 await self._until(lambda: self.controller.node_id != NO_NODE)
 
     async def stop(self) -> None:
-        """End the session, so that this broker's znodes go at once."""
+        """Stop the store and end the session, which removes this broker's ephemeral znodes."""
         self._halt(StorageError("the metadata log was stopped"))
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self.tree.client.close()
@@ -248,7 +294,7 @@ class ZooKeeperStore:
             self._on_failed(error)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run `work` until the store stops; its failure is the store's."""
+        """Run `work` as a task until the store stops. If the task fails, the store fails."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._task_done)
@@ -273,7 +319,7 @@ class ZooKeeperStore:
         for task in self._tasks:
             task.cancel()
 
-    # What the fold asks for (`FoldOwner`)
+    # The fold's callbacks (`FoldOwner`)
 
     def append_own(self, batch: bytearray, header: BatchHeader) -> None:
         """Queue a batch of the active controller."""
@@ -282,19 +328,20 @@ class ZooKeeperStore:
         self._leadership.append(batch, header)
 
     def applied(self, image: MetadataImage, nbytes: int, *, whole: bool) -> None:
-        """A snapshot may be due, and the copies are out of date."""
+        """Pass a new committed image to the `Leadership`, for its snapshots and copies of topics."""
         del nbytes
         self._changed.set()
         if self._leadership is not None and whole:
             self._leadership.applied(image)
 
     def activated(self) -> None:
-        """This broker is the active controller now."""
+        """Notify the watchers that this broker has become the active controller."""
         self._announce()
 
     # Following the znodes
 
     def _noticed(self, path: str | None) -> None:
+        """Handle a watch that fired for `path`, or a change of the connection if it is None."""
         if path is not None:
             path = path.removeprefix(self.tree.settings.chroot)
             self._refresh(_OWN_ZNODE if path.startswith(f"{BROKER_IDS}/") else path)
@@ -309,7 +356,10 @@ class ZooKeeperStore:
         self._wake.set()
 
     def _give_up(self) -> None:
-        """ZooKeeper has been away for longer than its own elections take."""
+        """Step down and forget the controller, because ZooKeeper has been unreachable for too long.
+
+        The wait before this call is long enough for ZooKeeper to elect a new leader of its own.
+        """
         log.warning(
             "ZooKeeper at %s does not answer (%s). Partition leaders keep serving; no metadata can "
             "change and no leader can move until it is back.",
@@ -341,7 +391,8 @@ class ZooKeeperStore:
                 await self._wake.wait()
 
     async def _resume(self) -> None:
-        await self.tree.client.sync()  # another server may be behind the last one
+        # After a reconnection, the new server may be behind the previous one.
+        await self.tree.client.sync()
         if self._outage is not None and self.tree.client.session:
             self._outage.cancel()
             self._outage = None
@@ -350,11 +401,14 @@ class ZooKeeperStore:
             self._away = False
 
     async def _confirm_session(self) -> None:
+        """Prove regularly that the session is alive, for `certain_session_ms`."""
         while True:
             await self._clock.sleep(self._certain_ms // 4)
             sent = self._contact()
             with suppress(Disconnected):
-                await self.tree.client.sync()  # only the ensemble's leader ends sessions
+                # A sync passes through the ensemble's leader, which is the only server that ends
+                # sessions.
+                await self.tree.client.sync()
                 if sent.session == self._confirmed.session:
                     self._confirmed = sent
 
@@ -379,6 +433,7 @@ class ZooKeeperStore:
             await self._read_log()
 
     async def _read_log(self) -> Head:
+        """Read the entries up to the head into the fold, and watch the head. Returns the head."""
         tree, fold = self.tree, self._fold
         head = await metadata_log.read_head(tree, watch=True)
         if head.end_offset < self.high_watermark:
@@ -410,6 +465,7 @@ class ZooKeeperStore:
     # The controller
 
     async def _elect(self) -> None:
+        """Read /controller, and then lead, follow or stand for election accordingly."""
         tree, identity = self.tree, self._identity
         found = await tree.get(CONTROLLER, watch=True)
         elected = ActiveController() if found is None else znodes.controller_of(found.data)
@@ -421,6 +477,8 @@ class ZooKeeperStore:
         self._note_elected(elected)
         if identity is None or not self._registered or self._retired:
             return
+        # Lead an epoch that this session has newly won. Otherwise stand for election if /controller
+        # is missing, is left over from this broker, or names a controller that seems dead.
         if won and elected.epoch > self._spent_epoch:
             await self._lead(elected.epoch)
         elif elected.node_id in (NO_NODE, identity.broker_id) or elected.epoch == self._spent_epoch:
@@ -436,7 +494,10 @@ class ZooKeeperStore:
         return broker_id != self._identity.broker_id and self.image.cluster.active(broker_id)
 
     async def _lead(self, epoch: int) -> None:
-        """No older controller can move the head any more: read up to it, then write."""
+        """Take over as the controller of `epoch`: read the log up to its head, then start writing.
+
+        The election has fenced every older controller, so the head cannot move in between.
+        """
         current, version = await election.read_epoch(self.tree)
         head = await self._read_log()
         self._spent_epoch = epoch
@@ -457,7 +518,10 @@ class ZooKeeperStore:
         self._fold.committed(end_offset)
 
     def _step_down(self) -> None:
-        """What was not known to be committed is dropped, and read back if it was stored."""
+        """Stop being the controller, and drop the batches that are not known to be committed.
+
+        Any of them that ZooKeeper did store are read back from the log.
+        """
         if self._leadership is not None:
             for task in self._leading:
                 task.cancel()
@@ -479,6 +543,7 @@ class ZooKeeperStore:
         self._announce()
 
     async def _watch(self, epoch: int, endpoint: Endpoint) -> None:
+        """Wait until the controller of `epoch` seems dead, and then start an election."""
         await election.wait_for_death(self._connector, endpoint, self.controller_silence_ms)
         self._spent_epoch = epoch
         self._refresh(CONTROLLER)

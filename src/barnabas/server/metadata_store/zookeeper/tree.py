@@ -1,4 +1,4 @@
-"""`Tree`: a cluster's znodes, below its chroot and with its ACLs."""
+"""`Tree`: accesses one cluster's znodes, below its chroot and with its ACLs."""
 
 from __future__ import annotations
 
@@ -22,12 +22,14 @@ from barnabas.server.metadata_store.zookeeper.port import (
 T = TypeVar("T")
 
 PRIVATE: Final = "/barnabas"
-"""The metadata log is below it, and holds SCRAM keys and passwords."""
+"""The parent of the metadata log. The log holds SCRAM keys and passwords, so with a login only the
+brokers may read these znodes.
+"""
 RETRY_MS: Final = 50
 
 
 class Tree:
-    """The requests of `ZooKeeperClient`, with paths relative to the chroot."""
+    """Wraps a `ZooKeeperClient`, so that paths are relative to the chroot and new znodes get ACLs."""
 
     def __init__(self, client: ZooKeeperClient, settings: ZooKeeperSettings, clock: Clock) -> None:
         self.client = client
@@ -36,22 +38,22 @@ class Tree:
         self._root = settings.chroot
 
     async def get(self, path: str, *, watch: bool = False) -> Znode | None:
-        """None if the znode is missing."""
+        """Read a znode; None if it is missing."""
         return await self.client.get(self._root + path, watch=watch)
 
     async def need(self, path: str, *, watch: bool = False) -> Znode:
-        """A znode that every cluster has. Raises ZooKeeperError if it is missing."""
+        """Read a znode that every cluster has. Raises ZooKeeperError if it is missing."""
         found = await self.get(path, watch=watch)
         if found is None:
             raise self.lost(f"{path} is gone")
         return found
 
     async def children(self, path: str, *, watch: bool = False) -> list[str]:
-        """Empty if the znode is missing."""
+        """The sorted names of a znode's children; empty if the znode is missing."""
         return await self.client.children(self._root + path, watch=watch) or []
 
     async def multi(self, *operations: Operation) -> None:
-        """Raises Rejected."""
+        """Apply all the operations or none. Raises Rejected."""
         await self.client.multi([self._placed(each) for each in operations])
 
     async def ensure(self, paths: Sequence[str]) -> None:
@@ -61,14 +63,14 @@ class Tree:
             for length in range(2, len(names) + 1):
                 whole = "/".join(names[:length])
                 if await self.client.get(whole) is None:
-                    # What is above the chroot may be shared with others.
+                    # The znodes above the chroot may be shared with other users, so they stay open.
                     inside = len(whole) >= len(self._root)
                     access = self._access(whole[len(self._root) :]) if inside else ZnodeAcl.OPEN
                     with suppress(Rejected):
                         await self.client.multi([Create(whole, access=access)])
 
     async def retry(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Repeat `work` until no lost connection interrupts it."""
+        """Run `work`, and repeat it for as long as it raises `Disconnected`."""
         while True:
             try:
                 return await work()
@@ -76,7 +78,7 @@ class Tree:
                 await self.clock.sleep(RETRY_MS)
 
     async def reach(self, work: Callable[[], Awaitable[T]]) -> T:
-        """As `retry`, but raises ZooKeeperError after the connection timeout."""
+        """Like `retry`, but syncs first, and raises ZooKeeperError after the connection timeout."""
         timeout_ms = self.settings.connection_timeout_ms
         deadline_ms = self.clock.monotonic_ms() + timeout_ms
         while True:
@@ -94,7 +96,7 @@ class Tree:
                 await self.clock.sleep(RETRY_MS)
 
     def lost(self, what: str) -> ZooKeeperError:
-        """The error for metadata that ZooKeeper has lost."""
+        """Build the error which says that ZooKeeper has lost metadata. `what` describes the loss."""
         return ZooKeeperError(
             f"ZooKeeper at {self.settings.address} has lost metadata of this cluster: {what}. "
             "Restore ZooKeeper's latest data; the log directories are unchanged. To go on from a "

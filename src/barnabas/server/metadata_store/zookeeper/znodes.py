@@ -1,4 +1,7 @@
-"""Paths and bodies of the znodes that Kafka 3.9 has, too. Paths are relative to the chroot."""
+"""The paths and JSON bodies of the znodes that Barnabas has in common with Kafka 3.9.
+
+Paths are relative to the chroot.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,12 @@ BROKER_IDS: Final = "/brokers/ids"
 TOPICS: Final = "/brokers/topics"
 TOPIC_CONFIGS: Final = "/config/topics"
 CONSUMERS: Final = "/consumers"
-#: The key under which a body holds what Kafka's does not.
+#: The JSON key under which Barnabas adds its own fields to one of Kafka's bodies.
 OWN: Final = "barnabas"
 
 
 class Identity(NamedTuple):
-    """A broker process. `listener` is the one that other brokers connect to."""
+    """Describes a broker process in its znodes. Other brokers connect to the one named `listener`."""
 
     broker_id: int
     incarnation_id: bytes
@@ -37,12 +40,12 @@ class Identity(NamedTuple):
 
 
 def encode(body: Mapping[str, object]) -> bytes:
-    """Compact JSON, as Kafka writes it."""
+    """Encode a znode's body as compact JSON, as Kafka writes it."""
     return json.dumps(body, separators=(",", ":")).encode()
 
 
 def decode(data: bytes, path: str) -> dict[str, Any]:
-    """Raises ZooKeeperError unless `data` is a JSON object."""
+    """Decode a znode's body. Raises ZooKeeperError unless it is a JSON object."""
     try:
         body = json.loads(data)
     except ValueError:
@@ -53,7 +56,7 @@ def decode(data: bytes, path: str) -> dict[str, Any]:
 
 
 def own_part(data: bytes) -> dict[str, Any]:
-    """What one of our brokers has added to a body; empty if another program wrote it."""
+    """The fields that a Barnabas broker has added to a body; empty if another program wrote it."""
     try:
         return dict(json.loads(data)[OWN])
     except (ValueError, KeyError, TypeError):
@@ -61,13 +64,13 @@ def own_part(data: bytes) -> dict[str, Any]:
 
 
 def name_of(text: str) -> str:
-    """Any text as the name of a znode."""
+    """Escape any text so that it is a valid name for a znode."""
     name = quote(text, safe="", errors="replace")
     return name.replace(".", "%2E") if name in (".", "..") else name or "%"
 
 
 def broker_body(identity: Identity, now_ms: int) -> bytes:
-    """`/brokers/ids/<id>`."""
+    """The body of `/brokers/ids/<id>`."""
     protocols = {each.name: PROTOCOLS[each.security_protocol] for each in identity.endpoints}
     plain = next((each for each in identity.endpoints if protocols[each.name] == PLAINTEXT), None)
     return encode(
@@ -93,7 +96,7 @@ def broker_body(identity: Identity, now_ms: int) -> bytes:
 
 
 def controller_body(identity: Identity, epoch: int, now_ms: int) -> bytes:
-    """`/controller`."""
+    """The body of `/controller`."""
     endpoint = next(each for each in identity.endpoints if each.name == identity.listener)
     return encode(
         {
@@ -107,7 +110,7 @@ def controller_body(identity: Identity, epoch: int, now_ms: int) -> bytes:
 
 
 def controller_of(data: bytes) -> ActiveController:
-    """The controller that `/controller` names; none if it is not one of our brokers."""
+    """Decode the body of `/controller`. The node id is -1 unless a Barnabas broker wrote it."""
     try:
         own = own_part(data)
         endpoint = ControllerEndpoint(*own["endpoint"])
@@ -117,7 +120,7 @@ def controller_of(data: bytes) -> ActiveController:
 
 
 def topic_body(topic: Topic) -> bytes:
-    """`/brokers/topics/<topic>`."""
+    """The body of `/brokers/topics/<topic>`."""
     partitions = sorted(topic.partitions.items())
     return encode(
         {
@@ -133,7 +136,7 @@ def topic_body(topic: Topic) -> bytes:
 
 
 def state_body(partition: Partition, controller_epoch: int) -> bytes:
-    """`/brokers/topics/<topic>/partitions/<n>/state`."""
+    """The body of `/brokers/topics/<topic>/partitions/<n>/state`."""
     return encode(
         {
             "version": 1,
@@ -147,12 +150,12 @@ def state_body(partition: Partition, controller_epoch: int) -> bytes:
 
 
 def config_body(configs: Mapping[str, str]) -> bytes:
-    """`/config/topics/<topic>`."""
+    """The body of `/config/topics/<topic>`."""
     return encode({"version": 1, "config": dict(configs)})
 
 
 def consumer_body(topics: Iterable[str], now_ms: int) -> bytes:
-    """`/consumers/<group>/ids/<member>`, as consumers before Kafka 0.9 wrote it."""
+    """The body of `/consumers/<group>/ids/<member>`, as consumers before Kafka 0.9 wrote it."""
     subscription = dict.fromkeys(sorted(topics), 1)
     return encode(
         {"version": 1, "subscription": subscription, "pattern": "static", "timestamp": str(now_ms)}
