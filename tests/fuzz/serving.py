@@ -26,7 +26,7 @@ from barnabas.wire.messages.produce_request import (
 )
 from tests.fuzz.targets import Target
 from tests.server.calm import Session, calm
-from tests.server.coordinators.repeating import BEAT, COMMIT, SETTINGS, Desk
+from tests.server.coordinators.repeating import BEAT, COMMIT, SETTINGS, RequestDriver
 from tests.server.network.harness import MAX_REQUEST, METADATA, Server
 from tests.server.network.harness import frame as frame_of
 from tests.server.raw_requests import Wire, request
@@ -152,14 +152,14 @@ def _answers(steps: list[tuple[int, int, int]]) -> list[object]:
 
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
-        desk = Desk(s)
+        driver = RequestDriver(s)
         while (await s.ask(FindCoordinatorRequest("g"), FindCoordinatorResponse, 3)).error_code:
             await s.sleep(50)
-        await desk.join()
-        usual = _usual(desk)
+        await driver.join()
+        usual = _usual(driver)
         assert s.node.node is not None
         for framed in usual:  # so that they are known
-            await _answer(s, desk.wire, framed)
+            await _answer(s, driver.wire, framed)
         for which, where, byte in steps:
             changed = bytearray(usual[which % len(usual)])
             changed[8 + where % (len(changed) - 8)] = byte
@@ -169,7 +169,7 @@ def _answers(steps: list[tuple[int, int, int]]) -> list[object]:
             wire.connection.connection_lost(None)
         found.append([bytes((await s.fetch("t", index=n)).records or b"") for n in (0, 1)])
         with contextlib.suppress(ConnectionLost):
-            found.append([await desk.fetched(index) for index in (0, 1)])
+            found.append([await driver.fetched(index) for index in (0, 1)])
 
     calm(scenario, SETTINGS)
     return found
@@ -190,10 +190,14 @@ async def _answer(s: Session, wire: Wire, framed: bytes) -> tuple[bytes, bool]:
     return bytes(wire.transport.sent[start:]), wire.transport.closed
 
 
-def _usual(desk: Desk) -> list[bytes]:
+def _usual(driver: RequestDriver) -> list[bytes]:
     """The requests that have a short way."""
-    s = desk.s
-    asked = [request(desk.beat(), BEAT), request(desk.commit(), COMMIT), request(desk.commit(), 8)]
+    s = driver.s
+    asked = [
+        request(driver.beat(), BEAT),
+        request(driver.commit(), COMMIT),
+        request(driver.commit(), 8),
+    ]
     for version in (9, 13):
         for acks in (1, -1):
             topic = TopicProduceData("t", s.ids["t"], [PartitionProduceData(0, BATCH)])

@@ -53,7 +53,7 @@ def work(argument: tuple[str, str, int]) -> None:
         raise SystemExit(3)
 
 
-class Desk:
+class PoolDriver:
     """A pool, and what it has told."""
 
     def __init__(self, processes: int, path: Path) -> None:
@@ -84,48 +84,48 @@ class Desk:
         return [(int(pid), int(number)) for pid, number in map(str.split, lines)]
 
 
-def run(processes: int, path: Path, test: Callable[[Desk], Awaitable[None]]) -> Desk:
-    async def main() -> Desk:
-        desk = Desk(processes, path)
+def run(processes: int, path: Path, test: Callable[[PoolDriver], Awaitable[None]]) -> PoolDriver:
+    async def main() -> PoolDriver:
+        driver = PoolDriver(processes, path)
         try:
-            await desk.pool.open()
-            await test(desk)
+            await driver.pool.open()
+            await test(driver)
         finally:
-            desk.pool.close()
-        return desk
+            driver.pool.close()
+        return driver
 
     return asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
 
 
 def test_every_call_is_told_of_once(tmp_path: Path) -> None:
-    async def test(desk: Desk) -> None:
-        os.mkfifo(desk.path + ".fifo")
-        desk.submit(range(1_000), {0: "meet", 1: "meet"})
-        desk.submit(range(1_000, 3_000))
-        await desk.until(3_000)
+    async def test(driver: PoolDriver) -> None:
+        os.mkfifo(driver.path + ".fifo")
+        driver.submit(range(1_000), {0: "meet", 1: "meet"})
+        driver.submit(range(1_000, 3_000))
+        await driver.until(3_000)
 
-    desk = run(2, tmp_path, test)
-    assert set(desk.told.values()) == {None}
-    assert sorted(number for _, number in desk.calls()) == list(range(3_000))
-    assert len({pid for pid, _ in desk.calls()}) == 2
+    driver = run(2, tmp_path, test)
+    assert set(driver.told.values()) == {None}
+    assert sorted(number for _, number in driver.calls()) == list(range(3_000))
+    assert len({pid for pid, _ in driver.calls()}) == 2
 
 
 def test_one_process_calls_in_order(tmp_path: Path) -> None:
-    async def test(desk: Desk) -> None:
-        desk.submit(range(1_000))
-        await desk.until(1_000)
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(1_000))
+        await driver.until(1_000)
 
-    desk = run(1, tmp_path, test)
-    assert [number for _, number in desk.calls()] == list(range(1_000))
-    assert list(desk.told) == list(range(1_000))
+    driver = run(1, tmp_path, test)
+    assert [number for _, number in driver.calls()] == list(range(1_000))
+    assert list(driver.told) == list(range(1_000))
 
 
 def test_errors_are_those_of_their_calls(tmp_path: Path) -> None:
     what = {7: "fail", 8: "local", 150: "stubborn", 151: "fail", 299: "exit"}
 
-    async def test(desk: Desk) -> None:
-        desk.submit(range(300), what)
-        await desk.until(300)
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(300), what)
+        await driver.until(300)
 
     told = run(1, tmp_path, test).told
     assert {number for number, error in told.items() if error is not None} == set(what)
@@ -143,53 +143,53 @@ def test_errors_are_those_of_their_calls(tmp_path: Path) -> None:
 def test_a_process_that_dies_takes_no_other_call_along(tmp_path: Path) -> None:
     what = {40: "die", 41: "die", 400: "die", 777: "fail"}
 
-    async def test(desk: Desk) -> None:
-        desk.submit(range(1_000), what)
-        await desk.until(1_000)
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(1_000), what)
+        await driver.until(1_000)
 
-    desk = run(2, tmp_path, test)
-    lost = {number for number, error in desk.told.items() if isinstance(error, WorkerLost)}
+    driver = run(2, tmp_path, test)
+    lost = {number for number, error in driver.told.items() if isinstance(error, WorkerLost)}
     assert lost == {40, 41, 400}
-    assert isinstance(desk.told[777], LookupError)
-    assert {number for _, number in desk.calls()} == set(range(1_000))
-    calls = [number for _, number in desk.calls()]
+    assert isinstance(driver.told[777], LookupError)
+    assert {number for _, number in driver.calls()} == set(range(1_000))
+    calls = [number for _, number in driver.calls()]
     # Told of or not, no more is called again than the chunks that the dead had been given.
     assert len(calls) - 1_000 <= 2 * 3 * AHEAD * CHUNK_CALLS
 
 
 def test_a_process_that_is_killed_with_nothing_to_do_is_replaced(tmp_path: Path) -> None:
-    async def test(desk: Desk) -> None:
-        desk.submit(range(1))
-        await desk.until(1)
-        ((pid, _),) = desk.calls()
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(1))
+        await driver.until(1)
+        ((pid, _),) = driver.calls()
         os.kill(pid, signal.SIGKILL)
-        while desk.pool._workers:
+        while driver.pool._workers:
             await asyncio.sleep(0.001)
-        desk.submit(range(1, 50))
-        await desk.until(50)
+        driver.submit(range(1, 50))
+        await driver.until(50)
 
-    desk = run(1, tmp_path, test)
-    assert set(desk.told.values()) == {None}
-    assert len({pid for pid, _ in desk.calls()}) == 2
+    driver = run(1, tmp_path, test)
+    assert set(driver.told.values()) == {None}
+    assert len({pid for pid, _ in driver.calls()}) == 2
 
 
 def test_what_no_process_has_is_given_back(tmp_path: Path) -> None:
-    async def test(desk: Desk) -> None:
-        desk.submit(range(1_000))
-        back = desk.pool.withdraw(range(500, 2_000))
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(1_000))
+        back = driver.pool.withdraw(range(500, 2_000))
         assert back == list(range(500, 1_000))
-        await desk.until(500)
+        await driver.until(500)
 
-    desk = run(1, tmp_path, test)
-    assert [number for _, number in desk.calls()] == list(range(500))
+    driver = run(1, tmp_path, test)
+    assert [number for _, number in driver.calls()] == list(range(500))
 
 
 def test_a_large_argument_is_a_chunk_of_its_own(tmp_path: Path) -> None:
-    async def test(desk: Desk) -> None:
-        desk.submit(range(100))  # so that it knows that calls are short
-        await desk.until(100)
+    async def test(driver: PoolDriver) -> None:
+        driver.submit(range(100))  # so that it knows that calls are short
+        await driver.until(100)
         taken: list[int] = []
-        (worker,) = desk.pool._workers
+        (worker,) = driver.pool._workers
         take = worker.take
 
         def noted(chunk: list[Job]) -> None:
@@ -197,8 +197,8 @@ def test_a_large_argument_is_a_chunk_of_its_own(tmp_path: Path) -> None:
             take(chunk)
 
         worker.take = noted  # type: ignore[method-assign]
-        desk.submit(range(100, 120), size=CHUNK_BYTES // 2 + 1)
-        await desk.until(120)
+        driver.submit(range(100, 120), size=CHUNK_BYTES // 2 + 1)
+        await driver.until(120)
         assert taken == [1] * 20
 
     run(1, tmp_path, test)

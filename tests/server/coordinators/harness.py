@@ -16,8 +16,8 @@ from barnabas.wire.message import Message
 from tests.server.calm import Session, calm
 
 
-class Paper:
-    """A ticket that remembers what it was told."""
+class RecordingTicket:
+    """A ticket that records its responses and errors."""
 
     def __init__(self) -> None:
         self.answers: list[Message] = []
@@ -33,11 +33,11 @@ class Paper:
 
     @property
     def done(self) -> bool:
-        """Whether it was told anything."""
+        """Whether it has a response or an error."""
         return bool(self.answers or self.errors)
 
 
-class Numbers:
+class NumbersShard:
     """The shard."""
 
     def __init__(self) -> None:
@@ -93,59 +93,61 @@ class Numbers:
         return self.waiting
 
 
-class Desk:
-    """A runtime on the node of a session, and papers that wait for it."""
+class RuntimeDriver:
+    """A runtime on the node of a session, and tickets that wait for it."""
 
     def __init__(self, s: Session) -> None:
         assert s.node.node is not None
         self.s = s
         self.broker = s.node.node.broker
         settings = Settings(partitions=lambda: 2, codec=0, write_timeout_ms=5_000)
-        self.runtime: CoordinatorRuntime[Numbers] = CoordinatorRuntime(
+        self.runtime: CoordinatorRuntime[NumbersShard] = CoordinatorRuntime(
             self.broker.context,
             self.broker.coordinators._parts.logs,
             CONSUMER_OFFSETS,
             GROUP_RECORDS,
-            lambda _: Numbers(),
+            lambda _: NumbersShard(),
             settings,
             lambda number, order: self.orders.append((number, order)),
         )
         self.orders: list[tuple[int, object]] = []
 
-    async def told(self, paper: Paper) -> Paper:
-        """Wait until it is told something."""
+    async def completed(self, ticket: RecordingTicket) -> RecordingTicket:
+        """Wait until the ticket has a response or an error."""
         for _ in range(10_000):
-            if paper.done:
-                return paper
+            if ticket.done:
+                return ticket
             await self.s.sleep(1)
         raise AssertionError("nobody answers")
 
-    def put(self, name: str, number: int, padding: str = "", order: str | None = None) -> Paper:
+    def put(
+        self, name: str, number: int, padding: str = "", order: str | None = None
+    ) -> RecordingTicket:
         """Ask for it."""
-        paper = Paper()
+        ticket = RecordingTicket()
 
-        def decide(shard: Numbers, _: Now) -> Effects:
-            effects = shard.put(name, number, paper, padding)
+        def decide(shard: NumbersShard, _: Now) -> Effects:
+            effects = shard.put(name, number, ticket, padding)
             return effects if order is None else effects.order(order)
 
-        self.runtime.run(name, decide, paper)
-        return paper
+        self.runtime.run(name, decide, ticket)
+        return ticket
 
-    def run(self, name: str, decide: Callable[[Numbers, Now], Effects]) -> Paper:
+    def run(self, name: str, decide: Callable[[NumbersShard, Now], Effects]) -> RecordingTicket:
         """Any decision."""
-        paper = Paper()
-        self.runtime.run(name, decide, paper)
-        return paper
+        ticket = RecordingTicket()
+        self.runtime.run(name, decide, ticket)
+        return ticket
 
-    def get(self, name: str) -> Paper:
+    def get(self, name: str) -> RecordingTicket:
         """Ask for it."""
-        paper = Paper()
-        self.runtime.run(name, lambda shard, _: shard.get(name, paper), paper)
-        return paper
+        ticket = RecordingTicket()
+        self.runtime.run(name, lambda shard, _: shard.get(name, ticket), ticket)
+        return ticket
 
     async def number(self, name: str) -> int:
         """What the shard answers."""
-        (value,) = (await self.told(self.get(name))).answers
+        (value,) = (await self.completed(self.get(name))).answers
         assert isinstance(value, OffsetCommitValue)
         return value.offset
 
@@ -153,14 +155,14 @@ class Desk:
 OVERRIDES = {"offsets.topic.num.partitions": "2"}
 
 
-def at_desk(scenario: Callable[[Desk], Awaitable[None]]) -> None:
+def with_runtime(scenario: Callable[[RuntimeDriver], Awaitable[None]]) -> None:
     """Run `scenario` on a node that has the internal topic."""
 
     async def run(s: Session) -> None:
-        desk = Desk(s)
-        await ensure_topic(desk.broker.context, desk.broker.controller, CONSUMER_OFFSETS)
-        await scenario(desk)
-        if s.node.node is not None and s.node.node.broker is desk.broker:
-            desk.runtime.stop()
+        driver = RuntimeDriver(s)
+        await ensure_topic(driver.broker.context, driver.broker.controller, CONSUMER_OFFSETS)
+        await scenario(driver)
+        if s.node.node is not None and s.node.node.broker is driver.broker:
+            driver.runtime.stop()
 
     calm(run, OVERRIDES)

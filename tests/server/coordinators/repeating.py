@@ -32,7 +32,7 @@ COMMIT, BEAT = 7, 3
 UNKNOWN_TAG = b"\x63\x04" + bytes(4)
 
 
-class Desk:
+class RequestDriver:
     """A member of a group on a node whose topic "t" has four partitions."""
 
     def __init__(self, s: Session) -> None:

@@ -25,7 +25,12 @@ from barnabas.server.scheduling.scheduler import (
     Scheduler,
     SlicedJob,
 )
-from tests.server.coordinators.harness import Desk, Numbers, Paper, at_desk
+from tests.server.coordinators.harness import (
+    NumbersShard,
+    RecordingTicket,
+    RuntimeDriver,
+    with_runtime,
+)
 
 pytestmark = pytest.mark.simulated
 
@@ -39,7 +44,7 @@ def call_soon(work):
 class CountedScheduler(Scheduler):
     """Notes how many records are replayed in each turn, by all together."""
 
-    def __init__(self, clock: Any, *shards: Numbers) -> None:
+    def __init__(self, clock: Any, *shards: NumbersShard) -> None:
         super().__init__(clock, call_soon)
         self._shards = shards
         self._totals = [0]
@@ -82,85 +87,91 @@ class SlowClock:
         return getattr(self._clock, name)
 
 
-async def filled(desk: Desk, count: int = MANY) -> HostedPartition:
+async def filled(driver: RuntimeDriver, count: int = MANY) -> HostedPartition:
     """A partition with so many records, in few batches."""
     for first in range(0, count, 3_000):
-        paper = Paper()
+        ticket = RecordingTicket()
 
-        def decide(shard: Numbers, _: Now, first: int = first, paper: Paper = paper) -> Effects:
+        def decide(
+            shard: NumbersShard, _: Now, first: int = first, ticket: RecordingTicket = ticket
+        ) -> Effects:
             effects = Effects()
             for number in range(first, min(first + 3_000, count)):
-                effects.merge(shard.put(f"n{number}", number, Paper()))
+                effects.merge(shard.put(f"n{number}", number, RecordingTicket()))
             effects.replies = effects.replies[:1]
-            effects.replies[0] = (paper, effects.replies[0][1])
+            effects.replies[0] = (ticket, effects.replies[0][1])
             return effects
 
-        desk.runtime.run_on(0, decide, paper)
-        await desk.told(paper)
-    hosted = await desk.broker.partitions.open(desk.runtime.topic, 0)
+        driver.runtime.run_on(0, decide, ticket)
+        await driver.completed(ticket)
+    hosted = await driver.broker.partitions.open(driver.runtime.topic, 0)
     assert isinstance(hosted, HostedPartition)
     return hosted
 
 
-def doors(desk: Desk, kept: list[None] | None = None) -> LoadPorts:
+def doors(driver: RuntimeDriver, kept: list[None] | None = None) -> LoadPorts:
     """Those of the node."""
     keep = (lambda: None) if kept is None else (lambda: kept.append(None))
-    return LoadPorts(desk.broker.executor, desk.broker.clock, keep)
+    return LoadPorts(driver.broker.executor, driver.broker.clock, keep)
 
 
 def load(
-    desk: Desk, hosted: HostedPartition, shard: Numbers, turns: Scheduler, urgent: bool = False
+    driver: RuntimeDriver,
+    hosted: HostedPartition,
+    shard: NumbersShard,
+    turns: Scheduler,
+    urgent: bool = False,
 ) -> Coroutine[Any, Any, int]:
     """Load a shard from it."""
     return load_shard(
-        hosted, shard, GROUP_RECORDS, doors(desk), turns.job(BACKGROUND, lambda: urgent)
+        hosted, shard, GROUP_RECORDS, doors(driver), turns.job(BACKGROUND, lambda: urgent)
     )
 
 
 def test_a_turn_takes_few_records_even_when_time_stands_still() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted, shard = await filled(desk), Numbers()
-        turns = CountedScheduler(desk.broker.clock, shard)
-        assert await load(desk, hosted, shard, turns) == MANY
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted, shard = await filled(driver), NumbersShard()
+        turns = CountedScheduler(driver.broker.clock, shard)
+        assert await load(driver, hosted, shard, turns) == MANY
         assert len(shard.numbers) == MANY
         assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
         assert len(turns.busy) > 1
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_markers_are_replayed() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted, shard = await filled(desk, 1), Numbers()
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted, shard = await filled(driver, 1), NumbersShard()
         ends = [(7, True), (8, False)]
         for producer_id, commit in ends:
             append_own(hosted, build_marker(producer_id, 0, EndMarker(commit, 0), 1))
-        await load(desk, hosted, shard, Scheduler(desk.broker.clock, call_soon))
+        await load(driver, hosted, shard, Scheduler(driver.broker.clock, call_soon))
         assert shard.markers == ends
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_turn_ends_when_its_time_is_up() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted, shard = await filled(desk), Numbers()
-        turns = CountedScheduler(SlowClock(desk.broker.clock, SLICE_NS // 3), shard)
-        assert await load(desk, hosted, shard, turns) == MANY
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted, shard = await filled(driver), NumbersShard()
+        turns = CountedScheduler(SlowClock(driver.broker.clock, SLICE_NS // 3), shard)
+        assert await load(driver, hosted, shard, turns) == MANY
         assert len(shard.numbers) == MANY
         assert max(turns.busy) <= 4 * RECORDS_AT_ONCE
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted = await filled(desk)
-        shards = [Numbers() for _ in range(10)]
-        turns = CountedScheduler(desk.broker.clock, *shards)
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted = await filled(driver)
+        shards = [NumbersShard() for _ in range(10)]
+        turns = CountedScheduler(driver.broker.clock, *shards)
         ended: list[int] = []
 
         async def one(number: int) -> None:
-            await load(desk, hosted, shards[number], turns, urgent=number == 7)
+            await load(driver, hosted, shards[number], turns, urgent=number == 7)
             ended.append(number)
 
         await asyncio.gather(*(one(number) for number in range(10)))
@@ -168,72 +179,75 @@ def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> 
         assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
         assert ended == [7, 0, 1, 2, 3, 4, 5, 6, 8, 9]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_what_is_loaded_is_kept_out_of_collections() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted, kept = await filled(desk), list[None]()
-        turn = Scheduler(desk.broker.clock, call_soon).job(BACKGROUND, lambda: False)
-        await load_shard(hosted, Numbers(), GROUP_RECORDS, doors(desk, kept), turn)
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted, kept = await filled(driver), list[None]()
+        turn = Scheduler(driver.broker.clock, call_soon).job(BACKGROUND, lambda: False)
+        await load_shard(hosted, NumbersShard(), GROUP_RECORDS, doors(driver, kept), turn)
         assert kept
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_load_that_is_cancelled_lets_others_go_on() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted, turns = await filled(desk), Scheduler(desk.broker.clock, call_soon)
-        first = asyncio.ensure_future(load(desk, hosted, Numbers(), turns))
-        second, shard = asyncio.ensure_future(load(desk, hosted, Numbers(), turns)), Numbers()
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted, turns = await filled(driver), Scheduler(driver.broker.clock, call_soon)
+        first = asyncio.ensure_future(load(driver, hosted, NumbersShard(), turns))
+        second, shard = (
+            asyncio.ensure_future(load(driver, hosted, NumbersShard(), turns)),
+            NumbersShard(),
+        )
         await asyncio.sleep(0)
         first.cancel()
-        assert await load(desk, hosted, shard, turns) == MANY
+        assert await load(driver, hosted, shard, turns) == MANY
         assert await second == MANY
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_damaged_batch_is_left_out_whole() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted = await filled(desk, 600)
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted = await filled(driver, 600)
         rows = [(b"\0\1\0\1g\0\1t" + bytes(4), bytes(24), 0, ()) for _ in range(600)]
         batch = bytearray(build_batch(rows))
         batch[-1] = 1  # a header more than there is, in the last record
         write_crc(batch, 0, len(batch))
         assert len(batch) > HEADER_SIZE
         assert not append_own(hosted, batch, limited=False).error
-        shard = Numbers()
+        shard = NumbersShard()
         while hosted.log.written_offset < hosted.log.end_offset:
-            await desk.s.sleep(1)
-        assert await load(desk, hosted, shard, Scheduler(desk.broker.clock, call_soon)) == 600
+            await driver.s.sleep(1)
+        assert await load(driver, hosted, shard, Scheduler(driver.broker.clock, call_soon)) == 600
         assert len(shard.numbers) == 600
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 @pytest.mark.parametrize("position", [2, 7, -3], ids=["offset up", "offset down", "value"])
 def test_a_flipped_bit_fails_the_load_and_changes_no_state(position: int) -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted = await filled(desk, 1)
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted = await filled(driver, 1)
         batch = bytearray(build_batch([(b"\0\1\0\1g\0\1t" + bytes(4), bytes(24), 0, ())]))
         assert not append_own(hosted, batch, limited=False).error
         while hosted.log.written_offset < hosted.log.end_offset:
-            await desk.s.sleep(1)
-        await desk.s.sleep(2 * AGE_MS)  # it leaves the memory
-        disk, path = desk.broker.shortages.bare_disk, hosted.log.segments[-1].path + ".log"
+            await driver.s.sleep(1)
+        await driver.s.sleep(2 * AGE_MS)  # it leaves the memory
+        disk, path = driver.broker.shortages.bare_disk, hosted.log.segments[-1].path + ".log"
         disk.flip_bit(path, disk.file_size(path) - len(batch) + position % len(batch), 0)
-        shard = Numbers()
+        shard = NumbersShard()
         with pytest.raises(DamagedAt):
-            await load(desk, hosted, shard, Scheduler(desk.broker.clock, call_soon))
+            await load(driver, hosted, shard, Scheduler(driver.broker.clock, call_soon))
         assert shard.replayed <= 1
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_large_compressed_batch_is_inflated_off_the_loop() -> None:
-    async def scenario(desk: Desk) -> None:
-        hosted = await filled(desk, 10)
+    async def scenario(driver: RuntimeDriver) -> None:
+        hosted = await filled(driver, 10)
         key = b"\0\1\0\1g"
         names = [f"{number:04d}".encode() for number in range(9_000)]
         value = b"\0\3" + bytes(22)
@@ -242,11 +256,11 @@ def test_a_large_compressed_batch_is_inflated_off_the_loop() -> None:
         assert len(batch) > 4 << 10
         assert not append_own(hosted, batch, limited=False).error
         while hosted.log.written_offset < hosted.log.end_offset:
-            await desk.s.sleep(1)
-        shard = Numbers()
-        turns = CountedScheduler(desk.broker.clock, shard)
-        assert await load(desk, hosted, shard, turns) == 9_010
+            await driver.s.sleep(1)
+        shard = NumbersShard()
+        turns = CountedScheduler(driver.broker.clock, shard)
+        assert await load(driver, hosted, shard, turns) == 9_010
         assert len(shard.numbers) == 9_010
         assert max(turns.busy) <= MAX_CHECKS * RECORDS_AT_ONCE
 
-    at_desk(scenario)
+    with_runtime(scenario)

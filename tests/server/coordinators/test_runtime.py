@@ -17,116 +17,122 @@ from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from barnabas.wire.messages.delete_topics_response import DeleteTopicsResponse
 from tests.server.calm import Session, calm
-from tests.server.coordinators.harness import OVERRIDES, Desk, Numbers, Paper, at_desk
+from tests.server.coordinators.harness import (
+    OVERRIDES,
+    NumbersShard,
+    RecordingTicket,
+    RuntimeDriver,
+    with_runtime,
+)
 
 pytestmark = pytest.mark.simulated
 
 
 def test_without_the_topic_there_is_no_coordinator() -> None:
     async def scenario(s: Session) -> None:
-        desk = Desk(s)
-        assert desk.get("a").errors == [ErrorCode.NOT_COORDINATOR]
-        desk.runtime.stop()
+        driver = RuntimeDriver(s)
+        assert driver.get("a").errors == [ErrorCode.NOT_COORDINATOR]
+        driver.runtime.stop()
 
     calm(scenario, OVERRIDES)
 
 
 def test_the_reply_waits_for_the_high_watermark() -> None:
-    async def scenario(desk: Desk) -> None:
-        assert await desk.number("a") == -1
-        paper, look = desk.put("a", 7), desk.get("a")
+    async def scenario(driver: RuntimeDriver) -> None:
+        assert await driver.number("a") == -1
+        ticket, look = driver.put("a", 7), driver.get("a")
         # Not the look either: it shows nothing that may still be lost.
-        assert [each.done for each in (paper, look)] == [False, False]
-        number = desk.runtime.partition_of("a")
-        await desk.told(paper)
+        assert [each.done for each in (ticket, look)] == [False, False]
+        number = driver.runtime.partition_of("a")
+        await driver.completed(ticket)
         assert look.done
-        hosted = desk.s.hosted(CONSUMER_OFFSETS, number)
+        hosted = driver.s.hosted(CONSUMER_OFFSETS, number)
         assert hosted.replica.high_watermark == hosted.log.end_offset == 1
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_what_was_answered_is_there_after_a_power_cut() -> None:
-    async def scenario(desk: Desk) -> None:
+    async def scenario(driver: RuntimeDriver) -> None:
         # Several slices of the load.
-        for paper in [desk.put(f"n{number % 7}", number) for number in range(1200)]:
-            assert not (await desk.told(paper)).errors
-        await desk.s.restart("power")
-        again = Desk(desk.s)
+        for ticket in [driver.put(f"n{number % 7}", number) for number in range(1200)]:
+            assert not (await driver.completed(ticket)).errors
+        await driver.s.restart("power")
+        again = RuntimeDriver(driver.s)
         assert [await again.number(f"n{n}") for n in range(7)] == [
             max(k for k in range(1200) if k % 7 == n) for n in range(7)
         ]
         again.runtime.stop()
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_orders_wait_for_what_was_appended() -> None:
-    async def scenario(desk: Desk) -> None:
-        assert await desk.number("a") == -1
-        paper = desk.put("a", 7, order="do it")
-        desk.run("a", lambda *_: Effects().order("look"))
-        assert desk.orders == []
-        number = desk.runtime.partition_of("a")
-        await desk.told(paper)
+    async def scenario(driver: RuntimeDriver) -> None:
+        assert await driver.number("a") == -1
+        ticket = driver.put("a", 7, order="do it")
+        driver.run("a", lambda *_: Effects().order("look"))
+        assert driver.orders == []
+        number = driver.runtime.partition_of("a")
+        await driver.completed(ticket)
         # In their order, and also what needs no record of its own.
-        assert desk.orders == [(number, "do it"), (number, "look")]
+        assert driver.orders == [(number, "do it"), (number, "look")]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_orders_survive_a_time_out() -> None:
-    async def scenario(desk: Desk) -> None:
-        assert await desk.number("a") == -1
-        paper = desk.put("a", 7, order="do it")
-        desk.runtime.expire(desk.runtime.now().monotonic + 60_000)
-        assert paper.errors == [ErrorCode.COORDINATOR_NOT_AVAILABLE]
-        assert desk.orders == []
-        await desk.s.sleep(1_000)
-        assert desk.orders == [(desk.runtime.partition_of("a"), "do it")]
+    async def scenario(driver: RuntimeDriver) -> None:
+        assert await driver.number("a") == -1
+        ticket = driver.put("a", 7, order="do it")
+        driver.runtime.expire(driver.runtime.now().monotonic + 60_000)
+        assert ticket.errors == [ErrorCode.COORDINATOR_NOT_AVAILABLE]
+        assert driver.orders == []
+        await driver.s.sleep(1_000)
+        assert driver.orders == [(driver.runtime.partition_of("a"), "do it")]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_timers_run_out_on_their_shard() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.number("a")
-        await desk.s.sleep(200)
-        shard = desk.runtime.shard(desk.runtime.partition_of("a"))
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.number("a")
+        await driver.s.sleep(200)
+        shard = driver.runtime.shard(driver.runtime.partition_of("a"))
         assert shard is not None
         assert shard.rung == ["bell"]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_record_that_is_too_large_is_refused_and_changes_nothing() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.number("a")
-        assert desk.put("a", 1, "x" * 32_000).errors == []
-        huge = Paper()
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.number("a")
+        assert driver.put("a", 1, "x" * 32_000).errors == []
+        huge = RecordingTicket()
 
-        def decide(shard: Numbers, now: Now) -> Effects:
+        def decide(shard: NumbersShard, now: Now) -> Effects:
             del now
             effects = Effects()
             for n in range(40):
                 effects.merge(shard.put(f"b{n}", n, huge, "x" * 32_000))
             return effects
 
-        desk.runtime.run("a", decide, huge)
+        driver.runtime.run("a", decide, huge)
         assert set(huge.errors) == {ErrorCode.UNKNOWN_SERVER_ERROR}
-        assert await desk.number("b0") == -1
+        assert await driver.number("b0") == -1
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
-def many(paper: Paper, padding: int) -> Callable[[Numbers, Now], Effects]:
+def many(ticket: RecordingTicket, padding: int) -> Callable[[NumbersShard, Now], Effects]:
     """Forty records that may be written as several batches."""
 
-    def decide(shard: Numbers, now: Now) -> Effects:
+    def decide(shard: NumbersShard, now: Now) -> Effects:
         del now
-        effects = shard.put("b0", 0, paper, "x" * padding)
+        effects = shard.put("b0", 0, ticket, "x" * padding)
         for n in range(1, 40):
-            effects.records += shard.put(f"b{n}", n, paper, "x" * padding).records
+            effects.records += shard.put(f"b{n}", n, ticket, "x" * padding).records
         effects.divisible = True
         return effects
 
@@ -134,72 +140,74 @@ def many(paper: Paper, padding: int) -> Callable[[Numbers, Now], Effects]:
 
 
 def test_what_is_divisible_becomes_as_many_batches_as_it_takes() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.number("a")
-        paper = Paper()
-        desk.runtime.run("a", many(paper, 32_000), paper)
-        assert (await desk.told(paper)).errors == []
-        shard = desk.runtime.shard(desk.runtime.partition_of("a"))
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.number("a")
+        ticket = RecordingTicket()
+        driver.runtime.run("a", many(ticket, 32_000), ticket)
+        assert (await driver.completed(ticket)).errors == []
+        shard = driver.runtime.shard(driver.runtime.partition_of("a"))
         assert shard is not None
         assert shard.numbers == {f"b{n}": n for n in range(40)}
-        await desk.s.restart("power")
-        again = Desk(desk.s)
-        again.runtime.run_on(desk.runtime.partition_of("a"), lambda *_: Effects(), Paper())
+        await driver.s.restart("power")
+        again = RuntimeDriver(driver.s)
+        again.runtime.run_on(
+            driver.runtime.partition_of("a"), lambda *_: Effects(), RecordingTicket()
+        )
         await again.s.sleep(1_000)
-        loaded = again.runtime.shard(desk.runtime.partition_of("a"))
+        loaded = again.runtime.shard(driver.runtime.partition_of("a"))
         assert loaded is not None
         assert loaded.numbers == shard.numbers
         again.runtime.stop()
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_divisible_record_that_is_too_large_alone_gets_in() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.number("a")
-        hosted = desk.s.hosted(CONSUMER_OFFSETS, desk.runtime.partition_of("a"))
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.number("a")
+        hosted = driver.s.hosted(CONSUMER_OFFSETS, driver.runtime.partition_of("a"))
         hosted.update_config(replace(hosted.config, max_message_bytes=100))
-        paper = Paper()
-        desk.runtime.run("a", many(paper, 200), paper)
-        assert (await desk.told(paper)).errors == []
+        ticket = RecordingTicket()
+        driver.runtime.run("a", many(ticket, 200), ticket)
+        assert (await driver.completed(ticket)).errors == []
         assert hosted.log.end_offset == 40
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_topic_that_is_deleted_takes_its_coordinators_along() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.number("a")
-        number = desk.runtime.partition_of("a")
-        shard = desk.runtime.shard(number)
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.number("a")
+        number = driver.runtime.partition_of("a")
+        shard = driver.runtime.shard(number)
         assert shard is not None
-        waiting = Paper()
+        waiting = RecordingTicket()
         shard.waiting.append(waiting)
         request = DeleteTopicsRequest([DeleteTopicState(CONSUMER_OFFSETS)], timeout_ms=5000)
-        answer = await desk.s.ask(request, DeleteTopicsResponse)
+        answer = await driver.s.ask(request, DeleteTopicsResponse)
         assert answer.responses[0].error_code == ErrorCode.NONE
         assert waiting.errors == [ErrorCode.NOT_COORDINATOR]
-        assert desk.runtime.loaded() == []
-        assert desk.get("a").errors == [ErrorCode.NOT_COORDINATOR]
+        assert driver.runtime.loaded() == []
+        assert driver.get("a").errors == [ErrorCode.NOT_COORDINATOR]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_stop_fails_all_waiting_requests() -> None:
-    async def scenario(desk: Desk) -> None:
-        loading = desk.get("a")
-        desk.runtime.stop()
+    async def scenario(driver: RuntimeDriver) -> None:
+        loading = driver.get("a")
+        driver.runtime.stop()
         assert loading.errors == [ErrorCode.NOT_COORDINATOR]
-        assert desk.get("a").errors == [ErrorCode.COORDINATOR_NOT_AVAILABLE]
+        assert driver.get("a").errors == [ErrorCode.COORDINATOR_NOT_AVAILABLE]
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_used_partitions_are_loaded_at_the_start() -> None:
-    async def scenario(desk: Desk) -> None:
-        await desk.told(desk.put("a", 5))
-        await desk.s.restart("kill")
-        again = Desk(desk.s)
+    async def scenario(driver: RuntimeDriver) -> None:
+        await driver.completed(driver.put("a", 5))
+        await driver.s.restart("kill")
+        again = RuntimeDriver(driver.s)
         again.runtime.load_all()
         assert again.runtime.loaded() == []
         while again.runtime.loading:
@@ -208,26 +216,28 @@ def test_used_partitions_are_loaded_at_the_start() -> None:
         assert await again.number("a") == 5
         again.runtime.stop()
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 def test_a_request_times_out_waiting_for_a_load(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(desk: Desk) -> None:
-        loads = desk.s.host.ports.clock
+    async def scenario(driver: RuntimeDriver) -> None:
+        loads = driver.s.host.ports.clock
 
         async def slowly(*_: object) -> int:
             await loads.sleep(5_000)
             return 0
 
         monkeypatch.setattr(runtime, "load_shard", slowly)
-        begun = desk.s.now
-        paper = await desk.told(desk.get("a"))
-        assert paper.errors == [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]
-        assert LOAD_WAIT_MS <= desk.s.now - begun < 5_000
-        await desk.s.sleep(5_000)
-        assert await desk.number("a") == -1
+        begun = driver.s.now
+        ticket = await driver.completed(driver.get("a"))
+        assert ticket.errors == [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]
+        later = await driver.completed(driver.get("a"))
+        assert later.errors == [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]
+        assert LOAD_WAIT_MS <= driver.s.now - begun < 5_000
+        await driver.s.sleep(5_000)
+        assert await driver.number("a") == -1
 
-    at_desk(scenario)
+    with_runtime(scenario)
 
 
 @pytest.mark.parametrize(
@@ -250,7 +260,7 @@ def test_client_errors_for_a_refused_write(refused: ErrorCode, told: ErrorCode) 
 
 def test_the_topic_of_groups_is_made_as_configured() -> None:
     async def scenario(s: Session) -> None:
-        broker = Desk(s).broker
+        broker = RuntimeDriver(s).broker
         await ensure_topic(broker.context, broker.controller, CONSUMER_OFFSETS)
         topic = broker.image.topics.by_name[CONSUMER_OFFSETS]
         assert len(topic.partitions) == 3

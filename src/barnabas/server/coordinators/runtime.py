@@ -78,7 +78,7 @@ log = logging.getLogger("barnabas.server")
 
 S = TypeVar("S", bound=Shard)
 
-#: This long after a load starts, the requests that are waiting for it fail with
+#: At this interval during a load, the requests that are waiting for it fail with
 #: COORDINATOR_LOAD_IN_PROGRESS. Letting them wait saves a new group on a fresh node a retry.
 LOAD_WAIT_MS: Final = 1_000
 #: The most requests that may wait for one shard to load.
@@ -563,8 +563,9 @@ class CoordinatorRuntime(Generic[S]):
             log.info(text, self.topic, sum(counts), len(counts))
 
     def _waited(self, slot: Slot[S]) -> None:
-        """Fail the requests that are still waiting for the shard to load."""
-        if not slot.loaded:
+        """Fail the requests that are still waiting for the shard to load, and check again later."""
+        if not slot.loaded and self._slots.get(slot.number) is slot:
+            self._node.clock.call_later(LOAD_WAIT_MS, lambda: self._waited(slot))
             waiting, slot.waiting = slot.waiting, []
             for request in waiting:
                 request.ticket.fail(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)

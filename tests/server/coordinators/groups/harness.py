@@ -90,9 +90,9 @@ class Harness:
 
     def run(self, decide: Callable[[FakeTicket], Effects]) -> FakeTicket:
         """A request."""
-        paper = FakeTicket()
-        self._do(decide(paper))
-        return paper
+        ticket = FakeTicket()
+        self._do(decide(ticket))
+        return ticket
 
     def continue_deletions(self) -> list[int]:
         """Delete what is left of topics and groups; how many records each step wrote."""
@@ -166,7 +166,7 @@ class Harness:
             [JoinGroupRequestProtocol(name, data) for name, data in named.items()],
         )
         context = RequestContext(client, "/127.0.0.1", version, connected=connected)
-        return self.run(lambda paper: self.shard.join_group(context, request, paper, self.now))
+        return self.run(lambda ticket: self.shard.join_group(context, request, ticket, self.now))
 
     def new_member(self, **options: Any) -> tuple[str, FakeTicket]:
         """The two joins of a dynamic member: its id, and the one that waits."""
@@ -188,21 +188,21 @@ class Harness:
         """SyncGroup."""
         given = [SyncGroupRequestAssignment(k, v) for k, v in (assignments or {}).items()]
         request = SyncGroupRequest(group, generation, member_id, instance, kind, protocol, given)
-        return self.run(lambda paper: self.shard.sync_group(request, paper, self.now))
+        return self.run(lambda ticket: self.shard.sync_group(request, ticket, self.now))
 
     def heartbeat(
         self, member_id: str, generation: int, *, group: str = "g", instance: str | None = None
     ) -> ErrorCode:
         """Heartbeat."""
         request = HeartbeatRequest(group, generation, member_id, instance)
-        answer = self.run(lambda paper: self.shard.heartbeat(request, paper, self.now)).response
+        answer = self.run(lambda ticket: self.shard.heartbeat(request, ticket, self.now)).response
         assert isinstance(answer, HeartbeatResponse)
         return ErrorCode(answer.error_code)
 
     def leave(self, *members: tuple[str, str | None], group: str = "g") -> list[ErrorCode]:
         """LeaveGroup of (member id, instance id)."""
         request = LeaveGroupRequest(group, members=[MemberIdentity(m, i) for m, i in members])
-        answer = self.run(lambda paper: self.shard.leave_group(request, paper, self.now)).response
+        answer = self.run(lambda ticket: self.shard.leave_group(request, ticket, self.now)).response
         assert isinstance(answer, LeaveGroupResponse)
         return [ErrorCode(each.error_code) for each in answer.members]
 
@@ -210,10 +210,10 @@ class Harness:
         """A stable group: the ids of its members, the leader first."""
         tickets = {}
         for _ in range(members):
-            member_id, paper = self.new_member(**options)
-            tickets[member_id] = paper
+            member_id, ticket = self.new_member(**options)
+            tickets[member_id] = ticket
         self.advance(0)
-        while not all(paper.done for paper in tickets.values()):
+        while not all(ticket.done for ticket in tickets.values()):
             self._rejoin(tickets, **options)
         first = next(iter(tickets.values())).response
         assert isinstance(first, JoinGroupResponse)
@@ -229,8 +229,8 @@ class Harness:
         return [leader, *rest]
 
     def _rejoin(self, tickets: dict[str, FakeTicket], **options: Any) -> None:
-        for member_id, paper in tickets.items():
-            if paper.done:
+        for member_id, ticket in tickets.items():
+            if ticket.done:
                 tickets[member_id] = self.join(member_id, **options)
 
 

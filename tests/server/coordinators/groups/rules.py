@@ -241,7 +241,7 @@ COMMITTED: Final = {
         "test_framing.test_every_type_survives_in_every_version",
     ),
     "8 versions that are written": (f"{RULES_}.test_the_versions_of_the_records",),
-    "8 type 0 is read only": (f"{RULES_}.test_legacy_offset_records_are_read_and_ignored",),
+    "8 type 0 is read only": (f"{RULES_}.test_legacy_offset_records_are_applied_as_by_kafka",),
 }
 
 MODELS: Final = {

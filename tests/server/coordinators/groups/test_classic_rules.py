@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from barnabas.server.coordinators.core.effects import Origin
 from barnabas.server.coordinators.core.framing import decode_record
 from barnabas.server.coordinators.groups.classic.group import ClassicGroupState
 from barnabas.server.coordinators.groups.record_types import GROUP_RECORDS
@@ -124,7 +125,11 @@ def test_the_versions_of_the_records() -> None:
         assert decode_record(GROUP_RECORDS, key, value) is not None
 
 
-def test_legacy_offset_records_are_read_and_ignored() -> None:
+def test_legacy_offset_records_are_applied_as_by_kafka() -> None:
     key = b"\0\0" + b"\0\1g" + b"\0\1t" + b"\0\0\0\0"
     value = b"\0\0" + (7).to_bytes(8, "big") + b"\0\0" + (1).to_bytes(8, "big")
-    assert decode_record(GROUP_RECORDS, key, value) is not None
+    shard, origin = Harness().shard, Origin(0, 1, -1, -1)
+    shard.replay(decode_record(GROUP_RECORDS, key, value), origin)
+    assert shard.state.offsets.get("g", "t", 0).offset == 7
+    shard.replay(decode_record(GROUP_RECORDS, key, None), origin)
+    assert shard.state.offsets.get("g", "t", 0) is None

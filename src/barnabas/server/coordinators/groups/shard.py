@@ -46,6 +46,12 @@ from barnabas.server.coordinators.groups.records.consumer_group_metadata_key imp
 )
 from barnabas.server.coordinators.groups.records.group_metadata_key import GroupMetadataKey
 from barnabas.server.coordinators.groups.records.group_metadata_value import GroupMetadataValue
+from barnabas.server.coordinators.groups.records.legacy_offset_commit_key import (
+    LegacyOffsetCommitKey,
+)
+from barnabas.server.coordinators.groups.records.legacy_offset_commit_value import (
+    LegacyOffsetCommitValue,
+)
 from barnabas.server.coordinators.groups.records.offset_commit_key import OffsetCommitKey
 from barnabas.server.coordinators.groups.records.offset_commit_value import OffsetCommitValue
 from barnabas.server.coordinators.groups.records.streams_group_metadata_key import (
@@ -292,6 +298,17 @@ class GroupShard:
         if isinstance(key, OffsetCommitKey):
             assert value is None or isinstance(value, OffsetCommitValue)
             self._replay_offset(key, value, origin)
+        elif isinstance(key, LegacyOffsetCommitKey):
+            # Early releases of Kafka wrote this type, and compaction keeps it. Kafka applies it too.
+            assert value is None or isinstance(value, LegacyOffsetCommitValue)
+            converted = None
+            if value is not None:
+                converted = OffsetCommitValue(
+                    value.offset, -1, value.metadata, value.commit_timestamp
+                )
+            self._replay_offset(
+                OffsetCommitKey(key.group, key.topic, key.partition), converted, origin
+            )
         elif isinstance(key, GroupMetadataKey):
             assert value is None or isinstance(value, GroupMetadataValue)
             self._replay_group(record, key.group, value)
