@@ -1,7 +1,7 @@
-"""Gives the values of any format the SQL types that their schema declares.
+"""Converts values to JSON from which DuckDB can read the SQL types that their schema declares.
 
-Formats hold decimals as bytes and times as integers or messages. They become JSON numbers and ISO 8601
-text. A value that its column's type would change makes the column text.
+Formats store decimals as bytes, and times as integers or messages. Here they become JSON numbers
+and ISO 8601 text. If a column's type could not hold some value exactly, the column becomes text.
 """
 
 from __future__ import annotations
@@ -26,18 +26,21 @@ from barnabas.wire.micros_header import Times, with_fractions
 _Convert = Callable[[Any], Any]
 _DAY_NS: Final = 86_400 * 10**9
 _CYCLE_DAYS: Final = 146_097
-"""The calendar repeats after 400 years."""
+"""The days in 400 years, after which the Gregorian calendar repeats."""
 _INFINITE_DAYS: Final = 2_147_472_691
 _INFINITE: Final = 9223372036825200000
-"""From these on, numbers are how Debezium writes PostgreSQL's infinities."""
+"""Debezium writes PostgreSQL's infinite timestamps as numbers of at least this magnitude.
+
+`_INFINITE_DAYS` is the same threshold for dates.
+"""
 _TIMESTAMP_DAYS: Final = 106_000_000
-"""How far from 1970 DuckDB's timestamps go."""
+"""The range of DuckDB's timestamps, in days before and after 1970."""
 ANY: Final = "barnabas.any"
-"""A type that says nothing about its values."""
+"""A schema type that allows any value, so that the SQL type has to be inferred."""
 LONG_TEXT: Final = "barnabas.long"
-"""The type of a 64-bit integer in Protobuf's JSON, which has it as a string."""
+"""The schema type of a 64-bit integer that is written as a string, as in Protobuf's JSON."""
 NUMBER: Final = "barnabas.number"
-"""JSON Schema's type, which has integers of any size too."""
+"""JSON Schema's type `number`, which allows fractions and also integers of any size."""
 ISO_DATE: Final = "barnabas.IsoDate"
 ISO_INSTANT: Final = "barnabas.IsoInstant"
 NANO_INSTANT: Final = "barnabas.NanoInstant"
@@ -76,24 +79,33 @@ class Schema(msgspec.Struct):
     values: Schema | None = None
 
     def called(self, field: str) -> Schema:
-        """As a field of a struct."""
+        """Return a copy of this schema for use as the struct field named `field`."""
         return msgspec.structs.replace(self, field=field)
 
     def declares_all(self) -> bool:
-        """False if it has a union, or a map, whose keys become fields."""
+        """Whether the schema determines the type of every field.
+
+        It does not if it contains a union, or a map, whose keys become fields.
+        """
         inner = filter(None, (*self.fields, self.items))
         return self.type not in (ANY, "map") and all(each.declares_all() for each in inner)
 
 
 class JsonConversion(NamedTuple):
-    """How the values of one schema become JSON. `convert` is None if they need no conversion."""
+    """The conversion of one schema's values to JSON, with the SQL types that the schema declares.
+
+    `convert` is None if the values need no conversion.
+    """
 
     convert: _Convert | None
     declared: Declaration
     declares_all: bool = False
 
     def from_json(self, payload: bytes, times: Times | None) -> tuple[bytes | None, Declaration]:
-        """None for null. Raises `ValueError` if the payload does not match the schema."""
+        """Convert a JSON payload. Return the new JSON, or None for null, and its declared types.
+
+        Raises `ValueError` if the payload does not match the schema.
+        """
         if payload == b"null":
             return None, self.declared
         if self.convert is None:
@@ -103,7 +115,11 @@ class JsonConversion(NamedTuple):
         return self.from_value(_DECODE(payload))
 
     def from_value(self, value: object, then: _Convert | None = None) -> tuple[bytes, Declaration]:
-        """`then` is a further conversion. Raises `ValueError` if the value does not match the schema."""
+        """Convert a decoded value, and return its JSON and its declared types.
+
+        `then` is applied after the schema's conversion. Raises `ValueError` if the value does not
+        match the schema.
+        """
         try:
             value = self.convert(value) if self.convert else value
             return _encoded(then(value) if then else value, self.declared)
@@ -119,7 +135,7 @@ class JsonConversion(NamedTuple):
 
 
 class _Unfit:
-    """A value that needs another SQL type than its schema declares."""
+    """Wraps a value that its declared SQL type cannot hold. `kind` is the type that it needs."""
 
     def __init__(self, path: FieldPath, value: object, kind: str = "VARCHAR") -> None:
         self.path, self.value, self.kind = path, value, kind
@@ -141,12 +157,15 @@ def _encoded(value: object, declared: Declaration) -> tuple[bytes, Declaration]:
 
 @lru_cache(maxsize=256)
 def declaration_of(types: tuple[tuple[FieldPath, str], ...], outline: bytes = b"{}") -> Declaration:
-    """Equal declarations are one object, so their values are checked together."""
+    """Return a cached `Declaration`.
+
+    Equal declarations are then the same object, which lets the spool check their values together.
+    """
     return Declaration(dict(types), outline)
 
 
 def plan_of(schema: Schema) -> JsonConversion:
-    """Raises `ValueError` for an unknown type."""
+    """Build the conversion for a schema. Raises `ValueError` if it has an unknown type."""
     declared: dict[FieldPath, str] = {}
     path = () if schema.type in ("struct", "map", ANY) else ("value",)
     convert = _converter(schema, path, declared)
@@ -163,7 +182,10 @@ def _outline(schema: Schema) -> object:
 
 
 def _converter(schema: Schema, path: FieldPath, declared: dict[FieldPath, str]) -> _Convert | None:
-    """None if the values need no conversion. Adds the SQL types to `declared`."""
+    """Return the function that converts this schema's values, or None if they need none.
+
+    The SQL types of the field at `path` and its subfields are added to `declared`.
+    """
     convert = _converter_without_null(schema, path, declared)
     return convert and (lambda value: None if value is None else convert(value))
 
@@ -181,7 +203,8 @@ def _converter_without_null(
         return lambda value: _time(value, kind, unit, path)
     if schema.name in _ISO:
         declared[path], form = _ISO[schema.name]
-        if schema.type == "struct":  # Protobuf's JSON has three decimals where others have six
+        # Pad Protobuf's three decimals to the six that other formats have.
+        if schema.type == "struct":
             return lambda value: _iso(re.sub(r"(?<=\.\d{3})Z", "000Z", value), form, path)
         return lambda value: _iso(value, form, path)
     if schema.name == f"{DEBEZIUM}ZonedTimestamp":
@@ -218,7 +241,10 @@ def _converter_without_null(
 
 
 def _map(key: _Convert | None, item: _Convert | None) -> _Convert:
-    """A map is an object in every format. Some hold it as a list if its keys are not strings."""
+    """Return a function that converts a map to a JSON object.
+
+    Some formats store a map as a list of pairs if its keys are not strings.
+    """
 
     def name(value: object) -> str:
         value = key(value) if key else value
@@ -234,7 +260,7 @@ def _map(key: _Convert | None, item: _Convert | None) -> _Convert:
 
 
 def text_of(data: bytes) -> bytes:
-    """The text of a JSON string; other JSON as it is."""
+    """Return the contents of a JSON string. Any other JSON is returned unchanged."""
     return msgspec.json.decode(data, type=str).encode() if data.startswith(b'"') else data
 
 
@@ -253,7 +279,7 @@ def _real(value: object) -> object:
 
 
 def _float32(value: object) -> object:
-    """With the digits that JSON has for it: 0.1, not 0.10000000149011612."""
+    """Return a 32-bit float with only the digits it needs: 0.1, not 0.10000000149011612."""
     if isinstance(value, float) and math.isfinite(value):
         for digits in range(6, 10):
             with suppress(OverflowError):
@@ -277,7 +303,10 @@ def _iso(value: Any, form: re.Pattern[str], path: FieldPath) -> object:
 
 
 def _time(value: Any, kind: str, unit_ns: int, path: FieldPath) -> object:
-    """Milliseconds have decimals once the header with the microseconds is applied."""
+    """Convert a date or time, counted in units of `unit_ns`, to ISO 8601 text.
+
+    A number of milliseconds has decimals if the record's microseconds header was applied to it.
+    """
     if isinstance(value, date | time):
         return value
     if isinstance(value, dict):  # google.type.TimeOfDay
@@ -301,7 +330,7 @@ def _time(value: Any, kind: str, unit_ns: int, path: FieldPath) -> object:
 
 
 def _day(days: int) -> str:
-    """ISO 8601, in which 1 BC is the year 0."""
+    """Format days since 1970 as an ISO 8601 date, in which 1 BC is the year 0."""
     cycles, rest = divmod(days + 719_162, _CYCLE_DAYS)
     day = date.fromordinal(rest + 1)
     year = day.year + 400 * cycles
@@ -336,5 +365,8 @@ def _fixed_point(number: Decimal, scale: int, path: FieldPath) -> object:
 
 
 def exact(number: Decimal) -> Decimal | str:
-    """Text where a number would lose digits: DuckDB reads JSON's fractions as doubles."""
+    """Return the number, or its text if a double would lose some of its digits.
+
+    DuckDB reads JSON numbers with a fraction as doubles.
+    """
     return number if len(number.as_tuple().digits) <= _EXACT_IN_DOUBLE else str(number)

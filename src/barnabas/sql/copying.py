@@ -1,4 +1,7 @@
-"""Fetches the records that a spool lacks: all of them, or step by step for a peek."""
+"""Fetches the records that a topic's local copy (`Spool`) does not have yet.
+
+It fetches them all at once, or in steps if the query may be able to stop early (see `peeks.py`).
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,9 @@ from barnabas.sql.spool import Spool
 from barnabas.sync import Consumer
 
 Progress = Callable[[str, int, int], None]
-"""Called with a topic, how many of its offsets are read, and how many there are to read."""
+"""A progress callback: (topic, offsets read so far, total offsets to read)."""
 _BYTES_PER_RECORD: Final = 400
-"""A step of so many records also ends after this many bytes for each, so that large records bound it."""
+"""A step of N records also ends after N times this many bytes, in case the records are large."""
 _NEWEST_OFFSETS: Final = 100
 _NEWEST_PARTITIONS: Final = 16
 _NEWEST_BYTES: Final = 2 << 20
@@ -28,7 +31,10 @@ _NEWEST_BYTES: Final = 2 << 20
 
 @dataclass
 class Copy:
-    """Brings `spool` up to `stops`, with the records whose timestamps are in `times`."""
+    """One query's fetch of a topic into `spool`, up to the offsets `stops`.
+
+    Only records whose timestamps are in `times` are stored.
+    """
 
     consumer: Consumer
     spool: Spool
@@ -57,7 +63,7 @@ class Copy:
         return sum(at - self.spool.starts[name] for name, at in self._begins().items())
 
     def fetch(self, most: float = inf) -> None:
-        """Copy about `most` more records."""
+        """Copy about `most` more records, or by default all that remain."""
         spool, until, bytes_left = self.spool, self._done + most, most * _BYTES_PER_RECORD
         with closing(read_ranges(self.consumer, self._begins(), self.stops)) as batches:
             for batch in batches:
@@ -76,7 +82,11 @@ class Copy:
         spool.positions = dict(self.stops)
 
     def sample(self) -> Spool:
-        """The spool as a peek sees it: with the types of the newest records too, where new fields are."""
+        """Return the spool to use for an early result.
+
+        If the copy is incomplete, its types are widened to fit a few of the newest records too,
+        since new fields appear there.
+        """
         return self.spool if self.is_complete else self.spool.with_types_of(self._newest)
 
     @cached_property

@@ -22,17 +22,17 @@ _DECODE_ENVELOPE: Final = msgspec.json.Decoder(_Envelope).decode
 
 
 def may_have_envelopes(values: Sequence[bytes | None]) -> bool:
-    """A fast test for a whole batch."""
+    """Whether any of the values may be an envelope. This is a fast test, with false positives."""
     joined = b"".join(filter(None, values))
     return b"payload" in joined and b'"schema"' in joined
 
 
 def unwrap(value: bytes, times: Times | None = None) -> tuple[bytes | None, Declaration]:
-    """The payload as JSON (None for null), and the types that its schema declares.
+    """Return an envelope's payload as JSON, or None for null, and the types its schema declares.
 
-    Values with the same schema share one mapping of types. Anything but an envelope comes back as
-    it is. Raises `ValueError` if the payload does not match its schema. `times` are those of
-    the record's header with microseconds.
+    A value that is not an envelope is returned unchanged. Values with the same schema share one
+    `Declaration`. `times` come from the record's microseconds header. Raises `ValueError` if the
+    payload does not match its schema.
     """
     try:
         envelope = _DECODE_ENVELOPE(value)
@@ -43,7 +43,7 @@ def unwrap(value: bytes, times: Times | None = None) -> tuple[bytes | None, Decl
 
 
 def unwrap_key(key: bytes | None) -> bytes | None:
-    """A key's payload: the text of a string, else JSON."""
+    """Return the payload of a key's envelope as text. Any other key is returned unchanged."""
     try:
         payload, declared = unwrap(key) if key else (key, NOTHING_DECLARED)
         return key if payload is key else key_text(payload, declared)
@@ -52,7 +52,10 @@ def unwrap_key(key: bytes | None) -> bytes | None:
 
 
 def key_text(data: bytes | None, declared: Declaration) -> bytes | None:
-    """A key's text, the same in every format: all fields in the schema's order, decimals as numbers."""
+    """Return the text of a key, which is the same whatever format the key was written in.
+
+    A struct has all its fields in the schema's order, and its decimals are written as numbers.
+    """
     if data is None or not data.startswith(b"{") or declared.outline == b"{}":
         return data and text_of(data)
     fields = dict.fromkeys(msgspec.json.decode(declared.outline))
@@ -64,6 +67,9 @@ def key_text(data: bytes | None, declared: Declaration) -> bytes | None:
 
 @lru_cache(maxsize=64)
 def _plan(text: bytes) -> JsonConversion:
-    """Raises `ValueError` unless `text` is a Connect schema or null."""
+    """Return the conversion for an envelope's schema. Raises `ValueError` for an invalid one.
+
+    A schema of null is valid, and needs no conversion.
+    """
     schema = msgspec.json.decode(text, type=Schema | None)
     return JsonConversion(None, NOTHING_DECLARED) if schema is None else plan_of(schema)

@@ -15,23 +15,30 @@ from typing import Annotated, Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 Type: TypeAlias = "str | list[Type] | dict[str, Type] | None"
-"""A DuckDB type name, a list of one element type, a struct, or None while only null was seen."""
+"""An inferred type: a DuckDB type name, a list with its element type, or a dict for a struct.
+
+It is None as long as only null has been seen.
+"""
 FieldPath: TypeAlias = tuple[str, ...]
 """The names that lead to a field. The elements of a list have the list's path."""
 Declared: TypeAlias = Mapping[FieldPath, str]
 """The DuckDB types that a record's own schema gives to fields."""
 
 ANY_KEY: Final = "\0"
-"""In a path, each key of a map."""
+"""A step in a `FieldPath` that matches every key of a map."""
 MAX_COLUMNS: Final = 1000
 _MAX_NESTED_FIELDS: Final = 100
 _MAX_DEPTH: Final = 5
 _INT64: Final = range(-(2**63), 2**63)
 _EXACT_IN_A_DOUBLE: Final = range(-(2**53), 2**53 + 1)
 LARGE: Final = "INT8"
-"""DuckDB's other name for BIGINT. It marks integers that a DOUBLE would round."""
+"""The type of integers that a DOUBLE would round. To DuckDB it is just an alias of BIGINT."""
 ORDINARY_WHOLE_DIGITS: Final = 20
-"""A DECIMAL with more digits before its point is marked by DuckDB's other name for it, NUMERIC."""
+"""The most digits that a value of a DECIMAL column may have before its point.
+
+A column with a larger value is marked as NUMERIC, DuckDB's alias of DECIMAL, and its scale is never
+widened.
+"""
 _DECIMAL: Final = re.compile(r"(DECIMAL|NUMERIC)\(38,(\d+)\)")
 _SMALL: Final = Annotated[int, msgspec.Meta(ge=_EXACT_IN_A_DOUBLE[0], le=_EXACT_IN_A_DOUBLE[-1])]
 _WIDER: Final = {frozenset(("BIGINT", each)): each for each in ("DOUBLE", LARGE)}
@@ -55,29 +62,29 @@ class Declaration(NamedTuple):
 
 
 class Schema:
-    """The fields of a topic's values, in the order of their first appearance."""
+    """The inferred fields and types of a topic's values, in the order of first appearance."""
 
     def __init__(self) -> None:
         self.fields: dict[str, Type] = {}
         self.truncated = False
         """Whether there are more fields than `MAX_COLUMNS`."""
         self.declared: dict[FieldPath, str] = {}
-        """The declared types that hold for every value so far."""
+        """The types that records' own schemas declare, and that fit every value seen so far."""
         self._undeclared: set[FieldPath] = set()
         self._decode = self._decoder()
 
     def __deepcopy__(self, _memo: object) -> Schema:
-        """The decoder can't be copied, and never changes."""
+        """Copy the types. The decoder cannot be copied, but is immutable and so is shared."""
         other = copy(self)
         other.fields, other.declared = deepcopy(self.fields), dict(self.declared)
         other._undeclared = set(self._undeclared)
         return other
 
     def declare(self, declaration: Declaration, values: Sequence[Any]) -> None:
-        """Note the types that `values` come with. Call it before `misfits` sees them.
+        """Record the types that the schema of `values` declares. Call this before `misfits`.
 
-        A field keeps a declared type only while every value that has the field declares or fits it.
-        Of the types that a schema has had, it takes the one that holds the others.
+        A field keeps its declared type only as long as every value of the field declares or fits
+        that type. If versions of a schema differ, the field gets the type that can hold the others.
         """
         declared = declaration.types
         for path, kind in declared.items():
@@ -117,7 +124,7 @@ class Schema:
         return True
 
     def misfits(self, values: Sequence[Any]) -> list[int]:
-        """Widen the types to hold `values`. Returns the indexes of those that are no JSON object."""
+        """Widen the types to hold `values`, and return the indexes of any non-objects."""
         if self.fits(values):
             return []
         others, widened = [], 0
@@ -154,7 +161,7 @@ class Schema:
 
 
 def _includes(kind: str, other: str | None) -> bool:
-    """Whether one declared type holds every value of another."""
+    """Whether the declared type `kind` can hold every value of the declared type `other`."""
     if kind == other or (kind, other) == ("TIMESTAMP", "DATE"):
         return True
     wide, narrow = _DECIMAL.fullmatch(kind), _DECIMAL.fullmatch(other or "")
@@ -164,7 +171,7 @@ def _includes(kind: str, other: str | None) -> bool:
 
 
 def _holds(kind: str, other: Type) -> bool:
-    """Whether a declared type holds the values of an inferred one."""
+    """Whether the declared type `kind` can hold every value of the inferred type `other`."""
     if other in ("BIGINT", LARGE) and _includes(kind, "DECIMAL(38,0)"):
         return True
     return other in (None, kind) or (kind, other) in (("DOUBLE", "BIGINT"), ("BIGINT", LARGE))
@@ -208,9 +215,10 @@ def _widen(known: Type, value: object, depth: int) -> Type:
 
 
 def _check(known: Type) -> Any:
-    """The msgspec type that accepts exactly what `known` can hold."""
+    """Return the msgspec type that accepts exactly the values that `known` can hold."""
     if isinstance(known, dict):
-        # msgspec cannot name fields that need escapes; values with those are always walked.
+        # msgspec does not support field names that need escapes. A value with such a field always
+        # fails the check, and is examined in Python.
         names = [name for name in known if name.isprintable() and not {'"', "\\"} & set(name)]
         return msgspec.defstruct(
             "Value",
@@ -231,7 +239,7 @@ def _optional(known: Type) -> Any:
 
 
 def with_fractions(known: Type) -> Type:
-    """The type after each field of small whole numbers has had a fraction."""
+    """Return the type with each BIGINT changed to DOUBLE, as if a fraction had been seen there."""
     if isinstance(known, dict):
         return {name: with_fractions(each) for name, each in known.items()}
     if isinstance(known, list):
@@ -240,16 +248,17 @@ def with_fractions(known: Type) -> Type:
 
 
 def structure(known: Type, path: FieldPath, declared: Declared) -> Any:
-    """The type of the field at `path`, as DuckDB's `json_transform` takes it."""
+    """Return the type of the field at `path`, in the form that `json_transform` takes."""
     if isinstance(known, dict):
         names = {name.lower() for name in known if name and "\0" not in name}
-        if not names or len(names) < len(known):  # a struct's names ignore case
+        if not names or len(names) < len(known):  # a struct's field names are case-insensitive
             return "JSON"
         return {name: structure(each, (*path, name), declared) for name, each in known.items()}
     if isinstance(known, list):
         return [structure(known[0], path, declared)]
     kind = declared.get(path) or next((k for p, k in declared.items() if _covers(p, path)), None)
-    # A cast to a type that the values contradict would round them, or turn them into null.
+    # Ignore a declared type that the values contradict. A cast to it would round them, or turn them
+    # into null.
     if kind is None or known == "JSON" or (kind in _AS_IN_JSON and known not in (None, kind)):
         return known or "VARCHAR"
     return kind

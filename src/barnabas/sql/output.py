@@ -1,4 +1,4 @@
-"""Results as plain values, JSON and CSV."""
+"""Converts query results to plain Python values, JSON and CSV."""
 
 from __future__ import annotations
 
@@ -50,13 +50,14 @@ def _values(column: Any, kind: Any) -> list[Any]:
 
 
 def _restored(value: Any, kind: Any) -> object:
-    """The value with its JSON and its intervals in a form that `to_json` writes exactly."""
+    """Convert the JSON and the intervals within a value to forms that `to_json` writes exactly."""
     if value is None:
         return None
     if isinstance(kind, pa.JsonType):
         try:
             return msgspec.json.decode(value, type=msgspec.Raw)
-        except msgspec.DecodeError:  # DuckDB also takes NaN and trailing commas
+        except msgspec.DecodeError:
+            # DuckDB's JSON may have NaN or trailing commas.
             return value
     if pa.types.is_interval(kind):
         rest = timedelta(value.days, 0, value.nanoseconds // 1000)
@@ -73,7 +74,7 @@ def _restored(value: Any, kind: Any) -> object:
 
 
 def as_json(value: object) -> str:
-    """See `to_json`. Raises `SqlError`."""
+    """Return a value as JSON text. Raises `SqlError` if its type is not supported."""
     try:
         return to_json(value).decode()
     except TypeError as error:
@@ -81,14 +82,17 @@ def as_json(value: object) -> str:
 
 
 def as_text(value: object) -> str:
-    """One cell of a table. Null is empty."""
+    """Return a value as the text of a table cell. Null gives an empty string."""
     if value is None or isinstance(value, str | float):
         return "" if value is None else str(value)
     return as_json(value) if isinstance(value, msgspec.Raw) else as_json(value).strip('"')
 
 
 def csv_lines(names: Sequence[str], values: Iterable[Sequence[object]]) -> Iterator[str]:
-    """CSV with a header. Text that a spreadsheet would run as a formula gets a leading `'`."""
+    """Yield the lines of a CSV file, beginning with the header.
+
+    Text that a spreadsheet would run as a formula gets a leading `'`.
+    """
     buffer = io.StringIO()
     writer = csv.writer(buffer)
     for part in ([names], values):

@@ -1,7 +1,8 @@
-"""A regular expression for the JSON objects that cannot change a topic's inferred types.
+"""Builds a regular expression for the JSON objects that fit a topic's inferred types.
 
-Arrow matches it without the GIL, so values are checked on all cores. It only spares work: it must
-match nothing that `Schema.misfits` would report or learn from, and may miss whatever is rare.
+Arrow matches it without holding the GIL, so values can be checked on all cores. Values that match
+skip the slower check in `Schema.misfits`. So the pattern must never match a value that `misfits`
+would reject or would widen the types for. It may fail to match unusual values that do fit.
 """
 
 from __future__ import annotations
@@ -15,14 +16,17 @@ import pyarrow.compute as pc
 from barnabas.sql.inference import LARGE, Type
 
 _MAX_LENGTH: Final = 16_000
-"""The automaton of a longer pattern takes too long to build, or outgrows RE2's memory."""
+"""The limit on a pattern's length. A longer one is slow to compile, or exceeds RE2's memory."""
 _SPACE: Final = r"[ \t\r\n]*"
 _HEX: Final = "[0-9a-fA-F]"
 _CHARACTER: Final = rf"(?:[0-9a-cefA-CEF]{_HEX}|[dD](?:[0-7]|[89abAB]{_HEX}{{2}}\\u[dD][c-fC-F]))"
-"""What follows a backslash and `u`, but for two digits. A surrogate must have its partner."""
+"""Matches a Unicode escape after its `u`, except for the last two hex digits.
+
+A high surrogate matches only together with the low surrogate that must follow it.
+"""
 _STRING: Final = rf'"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u{_CHARACTER}{_HEX}{{2}})*"'
 _SMALL: Final = r"-?(?:0|[1-8]\d{0,15}|9\d{0,14})"
-"""Below 9e15, and so exact in a double."""
+"""Matches integers below 9e15 in magnitude, which a double holds exactly."""
 _EXPONENT: Final = r"[eE][+-]?\d\d?"
 _SCALARS: Final = {
     "BOOLEAN": "true|false",
@@ -35,11 +39,11 @@ _PLAIN_NAME: Final = re.compile(r'[^"\\\x00-\x1f]*')
 
 
 class _NoPattern(Exception):
-    """A field holds any JSON, or there are too many fields."""
+    """No pattern can be built: a field may hold any JSON, or there are too many fields."""
 
 
 def pattern_of(fields: dict[str, Type]) -> str | None:
-    """In RE2's syntax, over bytes. None if no pattern is worth trying."""
+    """Return an RE2 pattern over bytes for objects with these fields, or None if impractical."""
     try:
         return rf"\A{_SPACE}{_pattern(fields)}{_SPACE}\z" if fields else None
     except _NoPattern:
@@ -75,7 +79,7 @@ def _or_null(known: Type) -> str:
 
 
 def _separated(item: str) -> str:
-    """Any number of items, with commas between them."""
+    """Return a pattern for any number of `item`, separated by commas."""
     if not item:
         return _SPACE
     if 2 * len(item) > _MAX_LENGTH:

@@ -1,12 +1,14 @@
-"""Recognises peeks: queries that a part of their topics can answer, so that the copy may stop early.
+"""Recognises *peeks*: queries that can be answered from only some records of their topics.
 
-A peek reads topics only beneath a LIMIT or a DESCRIBE. Beneath a LIMIT, more records must only add
-rows: there may be filters, DISTINCT, inner joins and unions, but no aggregate, window or order. Once
-each such LIMIT is full, the rest of the topic is not needed.
+Copying a topic can stop early for a peek. A query is one if it reads topics only beneath a LIMIT or
+a DESCRIBE. Beneath a LIMIT, further records must only be able to add rows. So there may be filters,
+DISTINCT, inner joins and unions, but no aggregate, window or ORDER BY. Once each such LIMIT has its
+full number of rows, the rest of the topic is not needed.
 
-The types then come from the records that were read, which they hold exactly. A record that was not read
-could still make a column of whole numbers DOUBLE, and so change what `n // 2` is. A query that computes
-is therefore run with both types, and is answered early only if the results are equal.
+The column types are then inferred from the records read so far, and hold those exactly. But an
+unread record could still turn a column of integers into DOUBLE, and so change the result of
+`n // 2`. A query that computes anything is therefore run with both types, and is answered early
+only if the results are equal.
 """
 
 from __future__ import annotations
@@ -23,7 +25,10 @@ from barnabas.sql.views import first_query, nodes, parse, unparse, whole_number
 
 _Node = dict[str, Any]
 _MAX_BYTES: Final = 64 << 20
-"""An early result is held in memory. A larger one is streamed from the whole copy."""
+"""The size limit of an early result, which is held in memory.
+
+For a larger result the topics are copied in full, and the rows are streamed.
+"""
 _BATCH_ROWS: Final = 256
 _CLAUSES: Final = ("group_expressions", "group_sets", "having", "qualify", "sample")
 _FAILURES: Final = (duckdb.Error, pa.ArrowException, OSError)
@@ -37,47 +42,56 @@ class Rows(NamedTuple):
 
 
 class _Limit(NamedTuple):
-    """A query within the peek, and how many rows it must give."""
+    """A query or subquery with a LIMIT, and the number of rows that fills that LIMIT."""
 
     sql: str | None
-    """None for the whole query."""
+    """The subquery's SQL, or None if the LIMIT is on the outermost query."""
     rows: int
 
 
 @dataclass
 class Peek:
-    """What must hold before a query is answered early."""
+    """A query that may be answered early, with the conditions that must hold for that."""
 
     sql: str
     limits: list[_Limit] = field(default_factory=list)
     ungrouped: list[str] = field(default_factory=list)
-    """Each SELECT with one more column, which DuckDB refuses beside any aggregate, even in a macro."""
+    """Probe queries that detect aggregates. Each is one of the SELECTs, with an ungrouped column.
+
+    DuckDB refuses to bind a probe if its SELECT has an aggregate, even one hidden in a macro.
+    """
     aliases: set[str] = field(default_factory=set)
-    """Names that mean an alias, unless a field has them. A later record could bring that field."""
+    """The names that the query both defines as aliases and refers to.
+
+    A field of the same name takes priority over an alias, and an unread record could add such a
+    field. So an early result is possible only if each name is already a known field.
+    """
     computes: bool = False
     lists_columns: bool = False
-    """Whether it has a `*` or a DESCRIBE, and so would show more columns after more records."""
+    """Whether the query has a `*` or a DESCRIBE, so that more records could add columns to it."""
     seed: float = 0.0
-    """Gives both runs the same random()."""
+    """The seed that makes `random()` give the same values when the query is run a second time."""
 
     def rows(self, cursor: Any, fields: set[str], widen: Callable[[], None]) -> Rows | None:
-        """The result, if the records so far are enough.
+        """Return the query's result if the records copied so far are enough, and otherwise None.
 
-        `fields` are the known ones, in lower case. `widen` makes the views' whole numbers DOUBLE.
+        `fields` are the names of the known fields, in lower case. `widen` changes the views'
+        integer columns to DOUBLE.
         """
         if not self.aliases <= fields:
             return None
-        cursor.begin()  # both runs get one now(), and the rollback undoes `widen`
+        # Use a transaction, so that both runs get the same now(), and the rollback undoes `widen`.
+        cursor.begin()
         try:
             for sql in self.ungrouped:
-                cursor.sql(sql)  # only binds it
+                cursor.sql(sql)  # binds the probe without running it
             found = self._run(cursor)
             if found is None or not all(_is_full(cursor, each, found[0]) for each in self.limits):
                 return None
             table, types = found
             if self.computes and not self._is_same_if_wider(cursor, table, widen):
                 return None
-        except _FAILURES:  # such as a field that no record has had yet
+        except _FAILURES:  # for example, a field that no record has had yet
             return None
         finally:
             cursor.rollback()
@@ -91,11 +105,13 @@ class Peek:
         widen()
         try:
             wider = self._run(cursor)
-        except duckdb.BinderException:  # the query needs whole numbers, and has no other result
+        except duckdb.BinderException:
+            # The query is valid only with integers, so it has no other result.
             return True
         if wider is None:
             return False
-        # DuckDB gives the rows of a join or a DISTINCT in any order. Text makes NaN equal to itself.
+        # DuckDB returns the rows of a join or a DISTINCT in any order, so also compare them sorted.
+        # Comparing them as text makes NaN equal to itself.
         other = wider[0].rename_columns(table.schema.names).cast(table.schema)
         return bool(other.equals(table)) or _as_texts(other) == _as_texts(table)
 
@@ -105,7 +121,7 @@ def _as_texts(table: Any) -> list[str]:
 
 
 def _result(cursor: Any, sql: str) -> tuple[Any, list[Any]] | None:
-    """An Arrow table and DuckDB's types. None if it is too large to hold."""
+    """Run a query, and return an Arrow table and DuckDB's types, or None if it is too large."""
     relation = cursor.sql(sql)
     batches, size, types = [], 0, relation.types
     with relation.to_arrow_reader(_BATCH_ROWS) as reader:
@@ -126,7 +142,10 @@ def _is_full(cursor: Any, limit: _Limit, result: Any) -> bool:
 
 
 def peek(cursor: Any, sql: str, topics: Collection[str]) -> Peek | None:
-    """None unless `sql` is a peek. `topics` are the names of its tables that are topics."""
+    """Return the conditions for answering `sql` early, or None if it is not a peek.
+
+    `topics` are the names of those of its tables that are topics.
+    """
     tree = parse(cursor, sql)
     every = list(nodes(tree))
     tables = [each for each in every if each.get("type") == "BASE_TABLE"]
@@ -145,7 +164,11 @@ def peek(cursor: Any, sql: str, topics: Collection[str]) -> Peek | None:
 
 
 def _depends_on_all_columns(node: _Node, rows: set[str]) -> bool:
-    """Whether one more column can change a value: by position, in a whole row, or in a join's keys."""
+    """Whether an additional column could change what this node evaluates to.
+
+    That is so if it refers to columns by position or by pattern, uses a whole row as a value, or is
+    a natural join.
+    """
     return (
         node.get("class") == "POSITIONAL_REFERENCE"
         or (node.get("class") == "STAR" and node["columns"])
@@ -157,7 +180,7 @@ def _depends_on_all_columns(node: _Node, rows: set[str]) -> bool:
 
 
 class _Need(enum.IntEnum):
-    """What the unread records would do to the rows of a part of a query."""
+    """How unread records could affect a part of a query: not at all, add rows, or change rows."""
 
     NOTHING = 0
     ADD = 1
@@ -165,14 +188,14 @@ class _Need(enum.IntEnum):
 
 
 class _Cte(NamedTuple):
-    """A WITH entry of the syntax tree, and what its rows need."""
+    """An entry of a WITH clause, and how unread records could affect its rows."""
 
     entry: _Node
     need: _Need
 
 
 class _Finder:
-    """Walks a syntax tree, and collects the conditions in `peek`."""
+    """Walks a query's syntax tree, and collects the conditions for an early result in `peek`."""
 
     def __init__(self, cursor: Any, tree: _Node, topics: set[str], found: Peek) -> None:
         self._cursor, self._tree, self._topics = cursor, tree, topics
@@ -180,7 +203,10 @@ class _Finder:
         self.peek = found
 
     def query(self, node: _Node, ctes: dict[str, _Cte]) -> _Need:
-        """For a SELECT or a set operation, with its WITH and its modifiers."""
+        """Return how unread records could affect a SELECT or a set operation.
+
+        This includes its WITH clause, and modifiers such as LIMIT.
+        """
         for entry in node["cte_map"]["map"]:
             need = self.query(first_query(entry["value"]), ctes)
             ctes = ctes | {entry["key"].lower(): _Cte(entry, need)}
@@ -244,14 +270,14 @@ class _Finder:
         return _Need.CHANGE if need and node.get("sample") else need
 
     def _sql(self, node: _Node, ctes: dict[str, _Cte]) -> str:
-        """A part of the query as a statement of its own."""
+        """Return the SQL of a subquery as a standalone statement, with the CTEs in scope."""
         alone = node | {"cte_map": {"map": [each.entry for each in ctes.values()]}}
         statement = self._tree["statements"][0] | {"node": alone}
         return unparse(self._cursor, self._tree | {"statements": [statement]})
 
 
 def _unless_it_reads(tree: object) -> _Need:
-    """For a part that is not looked into: it is harmless only if it names no table."""
+    """Judge a part of the tree that is not analysed: it is unaffected only if it names no table."""
     reads = any(each.get("type") in ("BASE_TABLE", "SHOW_REF") for each in nodes(tree))
     return _Need.CHANGE if reads else _Need.NOTHING
 

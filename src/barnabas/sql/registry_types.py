@@ -1,7 +1,7 @@
-"""Translates Avro, Protobuf and JSON Schema to Connect's schemas, so that a type means the same in all.
+"""Translates Avro, Protobuf and JSON Schema to Connect's schemas, so that all get the same types.
 
 Connect's converters keep a logical type's name in Avro's `connect.name`, in JSON Schema's `title`,
-and among the parameters of a Protobuf field. A union, or a type within itself, is `ANY`.
+and among the parameters of a Protobuf field. A union or a recursive type becomes `ANY`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from barnabas.sql.conversions import (
 from barnabas.wire.logical_types import CONNECT, DEBEZIUM, DECIMAL, VARIABLE_DECIMAL
 
 _MAX_TYPES: Final = 20_000
-"""Named types that use each other can expand exponentially."""
+"""Limits the size of a translated schema, since nested named types can expand exponentially."""
 _ENTRY: Final = "io.confluent.connect.avro.MapEntry"
 _AVRO: Final = {"int": "int32", "long": "int64", "enum": "string", "fixed": "bytes"}
 _AVRO_SCALARS: Final = (*_AVRO, "float", "double", "boolean", "string", "bytes")
@@ -37,7 +37,8 @@ _AVRO_LOGICAL: Final = {
     "int time-millis": f"{CONNECT}Time",
     "long time-micros": f"{DEBEZIUM}MicroTime",
     "long timestamp-millis": f"{CONNECT}Timestamp",
-    "long timestamp-micros": f"{CONNECT}Timestamp",  # the unit is unused: fastavro makes a datetime
+    # The unit does not matter here, because fastavro decodes the value to a datetime.
+    "long timestamp-micros": f"{CONNECT}Timestamp",
     "long timestamp-nanos": NANO_INSTANT,
     "long local-timestamp-millis": f"{DEBEZIUM}Timestamp",
     "long local-timestamp-micros": f"{DEBEZIUM}MicroTimestamp",
@@ -56,7 +57,7 @@ _PROTOBUF: Final = {
     6: "float",
     7: "boolean",
 }
-"""By `FieldDescriptor.cpp_type`."""
+"""The schema type for each value of `FieldDescriptor.cpp_type`."""
 _MESSAGES: Final = {
     "google.protobuf.Timestamp": Schema("struct", ISO_INSTANT),
     "google.type.Date": Schema("string", ISO_DATE),
@@ -66,7 +67,7 @@ _MESSAGES: Final = {
 
 @lru_cache(maxsize=256)
 def plan_for(description: Description) -> JsonConversion:
-    """For values as `AnyFormat` decodes them."""
+    """Return the conversion for values of a registry's schema, as `AnyFormat` decodes them."""
     try:
         if description.kind == PROTOBUF:
             return plan_of(_Protobuf().message(description.message))
@@ -75,7 +76,8 @@ def plan_for(description: Description) -> JsonConversion:
             return plan_of(_Avro(documents).type(documents[""], ""))
         return plan_of(_JsonSchema(documents).type(documents[""], ""))
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
-        return plan_of(Schema(ANY))  # registries hold invalid schemas, whose records still decode
+        # A registry may hold an invalid schema whose records still decode.
+        return plan_of(Schema(ANY))
 
 
 class _Translation:
@@ -185,13 +187,15 @@ class _Protobuf(_Translation):
             return _MESSAGES[message.full_name]
         if message.file.name == "google/protobuf/wrappers.proto":
             return Schema(_PROTOBUF.get(message.fields[0].cpp_type, "string"), name)
-        if message.file.package == "google.protobuf":  # they have their own forms in JSON
+        # Protobuf's well-known types have special JSON forms.
+        if message.file.package == "google.protobuf":
             return Schema(ANY)
         if message.name == "VariableScaleDecimal" and {*message.fields_by_name} == {
             "scale",
             "value",
         }:
-            name = VARIABLE_DECIMAL  # Confluent's converter keeps only this part of the name
+            # Confluent's converter keeps only the last part of the type's name.
+            name = VARIABLE_DECIMAL
         return self.named(
             message.full_name,
             lambda: _struct({f.name: self._field(f) for f in message.fields}, name),
@@ -214,7 +218,8 @@ class _Protobuf(_Translation):
             return Schema(_PROTOBUF.get(field.cpp_type, "string"), name)
         if message.full_name != "confluent.type.Decimal":
             return self.message(message, name)
-        if stated := re.match(r"decimal_scale_(-?\d+)_", field.json_name):  # our converter's form
+        # Barnabas's own converter puts the scale in the field's JSON name.
+        if stated := re.match(r"decimal_scale_(-?\d+)_", field.json_name):
             parameters["scale"] = stated[1]
         return Schema(
             "bytes", DECIMAL if "scale" in parameters else VARIABLE_DECIMAL, parameters=parameters

@@ -1,4 +1,8 @@
-"""Runs queries: copies the topics that a query names to local spools, and gives them to DuckDB."""
+"""Runs queries: copies the topics that a query names to local files, and gives those to DuckDB.
+
+The local copy of a topic is a *spool* (`spool.py`). A session keeps its spools, so a repeated query
+fetches only new records. A *peek* is a query that may need only part of a topic (`peeks.py`).
+"""
 
 from __future__ import annotations
 
@@ -40,11 +44,14 @@ from barnabas.sync import Admin, Consumer
 
 _MAX_SPOOLS: Final = 8
 _FIRST_LOOK: Final = 10_000
-"""A peek is tried after this many records of each topic, and again after each four times as many."""
+"""The number of records of each topic that are fetched before a peek is first tried.
+
+Each further attempt fetches four times as many as the one before.
+"""
 _BATCH_ROWS: Final = 16_384
 _BYTES_PER_THREAD: Final = 190_000_000
 _OPERATOR_LIMIT: Final = "operator_memory_limit"
-"""A setting of each cursor."""
+"""The name of a DuckDB setting that has to be set on each cursor, and not globally."""
 _UNITS: Final = {"bytes": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 _OFFLINE: Final = "{}: partition {} is offline, so its records are missing"
 _FILE_NAME: Final = re.compile(
@@ -54,7 +61,7 @@ _log = logging.getLogger("barnabas.sql")
 
 
 class _Selection(NamedTuple):
-    """What a spool is a copy of."""
+    """The topic, range and formats that a spool was copied for. Equal selections share a spool."""
 
     topic: str
     start: Start
@@ -74,7 +81,11 @@ class _Query:
     keep_unparsed: bool
 
     def show(self, spool: Spool, *, wide: bool = False) -> str:
-        """Make the spool a table with its topic's name. Returns a query for its stored rows."""
+        """Create the view through which the query reads a spool, under the topic's name.
+
+        Returns the SQL that selects the spool's stored rows. With `wide`, integer columns are
+        DOUBLE.
+        """
         spool.finish()
         tail, name = f"tail of {spool.topic}", views.identifier(spool.topic)
         if not wide:
@@ -85,7 +96,10 @@ class _Query:
         return rows
 
     def show_all(self, spools: list[Spool], warnings: list[str]) -> dict[str, int]:
-        """Make the tables, and add to `warnings`. Returns the number of unparsed values by topic."""
+        """Create the views of all spools, and append the warnings about them to `warnings`.
+
+        Returns the number of unparsed values in each topic that has any.
+        """
         unparsed = {}
         for spool in spools:
             count, warning = _unparsed(
@@ -98,7 +112,10 @@ class _Query:
         return unparsed
 
     def fetch(self, copies: list[Copy], found: Peek | None) -> tuple[list[Spool], Rows | None]:
-        """Copy what the query needs. Returns its tables, and its result if a part was enough."""
+        """Fetch the records that the query needs.
+
+        Returns the spools, and the query's result if it is a peek that was answered early.
+        """
         step = inf if found is None else _FIRST_LOOK
         while True:
             for each in copies:
@@ -124,12 +141,13 @@ class Result:
     """The result of a query. Read it before the session's next query."""
 
     reader: Any
-    """A `pyarrow.RecordBatchReader`."""
+    """The rows, as a `pyarrow.RecordBatchReader`."""
     unparsed: dict[str, int]
     """For each topic that has any, the number of values that did not parse."""
     warnings: list[str]
     json_schema: Any = None
-    """The reader's schema with `pyarrow.json_()` where DuckDB has JSON; the reader has strings."""
+    """The reader's schema, but with `pyarrow.json_()` for JSON, which the reader gives as strings.
+    """
 
     def batches(self) -> Iterator[Any]:
         """The rows as `pyarrow.RecordBatch`es. Raises `SqlError`."""
@@ -283,7 +301,11 @@ class Session:
         return cursor
 
     def _omitted(self, query: _Query, key_format: str) -> frozenset[str]:
-        """A chosen key format is checked, and a range of times is filtered in the copy."""
+        """Return the metadata columns that the copy can leave empty for this query.
+
+        If a key format was chosen, none is omitted, because every key must be checked against it. A
+        time range needs `_timestamp`, to filter the copy.
+        """
         if not self._only_used_columns or key_format != "auto":
             return frozenset()
         unused = views.unused_columns(query.cursor, query.sql)
@@ -303,7 +325,10 @@ class Session:
             raise
 
     def _topics(self, names: list[str]) -> dict[str, bytes]:
-        """The topic and its id for each table name. An exact match wins over one in another case."""
+        """Find the topic for each table name, and return the topics with their ids.
+
+        Names ignore case, but an exact match is preferred.
+        """
         there = self._admin.list_topics(list_internal=True) if names else {}
         found: dict[str, bytes] = {}
         for name in names:
@@ -326,14 +351,17 @@ class Session:
         return found
 
     def _is_file(self, name: str) -> bool:
-        """Whether DuckDB reads `from 'NAME'` itself. No topic's name has a path, a pattern or a URL."""
+        """Whether the table name is a file, which DuckDB reads itself.
+
+        A path, a glob or a URL always is, because topic names cannot contain those characters.
+        """
         is_path = re.search(r"[/\\*?\[]", name) is not None
         return self._has_files and (
             is_path or bool(_FILE_NAME.search(name) and os.path.isfile(name))
         )
 
     def _check_allowed(self, topic: str) -> None:
-        """A listing leaves out the topics that the user may not describe."""
+        """Raise `SqlError` if the topic is missing from the listing for lack of permission."""
         try:
             self._admin.describe_topics([topic])
         except AdminError as error:
@@ -343,7 +371,7 @@ class Session:
     def _partitions(
         self, topic: str, skip_offline: bool
     ) -> tuple[list[tuple[str, int]], list[int]]:
-        """The partitions to read, and the numbers of those that are left out."""
+        """Return the partitions to read, and the numbers of the offline ones that are skipped."""
         partitions = self._admin.describe_topics([topic])[topic].partitions
         offline = [each.partition for each in partitions if skip_offline and each.leader < 0]
         if len(offline) == len(partitions):
@@ -358,14 +386,18 @@ class Session:
         now_ms: int,
         progress: Progress | None,
     ) -> Copy:
-        """What the spool of this selection lacks. One that no longer fits the topic begins anew."""
+        """Return a `Copy` that will fetch the records that this selection's spool lacks.
+
+        A spool that has failed, or no longer matches the topic, is replaced by an empty one.
+        """
         consumer, topic, until = self._consumer, key.topic, key.until
         firsts, ends = consumer.beginning_offsets(*names), consumer.end_offsets(*names)
         starts = offsets_at(consumer, self._settings, pinned(key.start, now_ms), firsts, ends)
-        stops = ends  # for a time; see TimeRange
+        stops = ends  # for a time limit, read to the end and filter by timestamp
         if until.time_ms(now_ms) is None:
             stops = offsets_at(consumer, self._settings, until, firsts, ends)
-        # A span ago moves forward, so a later query wants the records that are too new today.
+        # Only a fixed time limits the copy. A relative one such as "-5m" moves forward, so a later
+        # query will want the records that are too new for this one.
         high = until.number if until.anchor is Anchor.TIME else None
         copied = TimeRange(key.start.time_ms(now_ms), high)
         spool = self._spools.get(key)
@@ -440,7 +472,7 @@ def query(
 def _configure(
     db: Any, directory: Path, memory_limit: str, external_access: bool
 ) -> dict[str, object]:
-    """Returns the settings that each cursor still needs."""
+    """Apply DuckDB's global settings, and return those that must be set on each cursor."""
     db.execute(f"set global memory_limit = {views.literal(memory_limit)}").fetchall()
     limits = _within_memory(db)
     (directory / "topics").mkdir()
@@ -467,10 +499,11 @@ def _configure(
 
 
 def _within_memory(db: Any) -> dict[str, object]:
-    """The settings with which DuckDB spills before it runs out of memory.
+    """Return the settings that make DuckDB spill to disk before it runs out of memory.
 
-    It lets a sort or a hash table take nearly all of its limit, and does not count the buffers of the
-    scan that feeds them. Reading ahead makes those depend on timing. Each thread needs its own, too.
+    By default DuckDB lets a sort or a hash table take nearly all of its memory limit, and does not
+    count the buffers of the scan that feeds them. Each thread needs its own buffers, and reading
+    ahead makes their size depend on timing.
     """
     ((limit, cores),) = db.execute(
         "select current_setting('memory_limit'), current_setting('threads')"
@@ -527,7 +560,7 @@ def _warnings(spool: Spool, sql: str) -> Iterator[str]:
 
 
 def _with_json(field: Any, kind: Any) -> Any:
-    """An Arrow field with the JSON type wherever its DuckDB type has it."""
+    """Return the Arrow field with Arrow's JSON type wherever the DuckDB type `kind` has JSON."""
     if str(kind) == "JSON":
         return field.with_type(pa.json_(field.type))
     if kind.id not in ("struct", "list", "array", "map") or "JSON" not in str(kind):
@@ -545,8 +578,10 @@ def _as_sql_error() -> Iterator[None]:
     try:
         yield
     except (duckdb.Error, pa.ArrowException, OSError, ImportError, RegistryError) as error:
-        text = str(error).replace("\t", " ")  # DuckDB indents its candidates
-        if "Out of Memory Error" in text:  # DuckDB goes on to advise SET statements
+        # DuckDB indents suggestions with tabs.
+        text = str(error).replace("\t", " ")
+        # Drop the rest of the message, which advises SET statements.
+        if "Out of Memory Error" in text:
             text = f"{text.splitlines()[0]}. Raise the memory limit, or read a smaller range."
         raise SqlError(text) from None
     except RecursionError:

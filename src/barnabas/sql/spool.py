@@ -1,8 +1,13 @@
 """A local copy of a range of a topic: Parquet files, and the newest records in memory.
 
-The caller fetches, and gathers records in chunks. Other threads check each chunk's values against
-the known types, and compress and write the files. Chunks are stored in order, and only a chunk that
-fails its check is looked at in Python.
+Every value is stored as JSON text, and the column types are inferred on the way (`inference.py`).
+Records pass through these stages:
+
+1. The caller's thread fetches batches, and `append` gathers them in a *chunk*.
+2. When the chunk is full, a pool thread checks its values against the known types (`patterns.py`).
+3. Chunks are added in order to the *tail*, the records that are in memory. Only a chunk that failed
+   the check, or could not be checked, has its values examined in Python.
+4. When the tail is large enough, a pool thread writes it to a Parquet file.
 """
 
 from __future__ import annotations
@@ -40,19 +45,22 @@ from barnabas.sql.typed_values import planned_json, typed_json
 from barnabas.wire import micros_header
 
 _CERTAIN: Final = ("json", "text", "hex", "registry", "msgpack")
-"""Results of a guess that need no warning. Any 4 or 8 bytes can pass for a number."""
+"""The guessed formats that need no warning. Numbers do, as any 4 or 8 bytes can pass for one."""
 _FILE_BYTES: Final = 16 << 20
 _UNCOMPRESSED_FILES: Final = 24
-"""Compression takes a tenth of a query's time, so only a copy that gets large pays for it."""
+"""How many files are written uncompressed.
+
+Compression takes a tenth of a query's time, so only a large copy uses it.
+"""
 _CHUNKS_PER_FILE: Final = 2
 _MAX_CHUNKS: Final = 64
 _BATCH_BYTES: Final = 1_000
 _RECORD_BYTES: Final = 100
-"""The memory of a fetched batch, and of a record or a header, beside their content."""
+"""The estimated memory overhead of a record or a header. `_BATCH_BYTES` is that of a batch."""
 _WRITERS: Final = 3
-"""The most files that are being written, and so are still in memory."""
+"""The most files that are written at a time. Each stays in memory until it is written."""
 _CHECKERS: Final = 3
-"""The most chunks that are being checked."""
+"""The most chunks that are checked at a time."""
 THREADS: Final = _WRITERS + _CHECKERS
 _TEXT_BYTES: Final = CONTROL_BYTES.sub(b"", bytes(range(256)))
 _T = TypeVar("_T")
@@ -87,7 +95,10 @@ class _Chunk:
 
 
 class _Check(NamedTuple):
-    """A chunk, its values in Arrow, and whether they all fit the types known when the check began."""
+    """A chunk whose values are being checked against the types known when the check began.
+
+    `values` is an Arrow array. `fits` gives the outcome, or is None if no check was possible.
+    """
 
     chunk: _Chunk
     values: Any
@@ -96,9 +107,9 @@ class _Check(NamedTuple):
 
 @dataclass
 class Spool:
-    """The records of `topic` from `starts` up to `positions`.
+    """A local copy of the records of `topic`, from the offsets `starts` up to `positions`.
 
-    Its files, tail and schema cover all of them only after `finish`.
+    The files, the tail and the schema cover all appended records only after `finish`.
     """
 
     topic: str
@@ -109,7 +120,7 @@ class Spool:
     value_format: str
     pool: Executor
     omitted: frozenset[str] = frozenset()
-    """The columns that are left empty."""
+    """The metadata columns that are left empty because the query does not use them."""
     schema: Schema = field(default_factory=Schema)
     starts: Offsets = field(default_factory=dict)
     positions: Offsets = field(default_factory=dict)
@@ -117,9 +128,12 @@ class Spool:
     reason: str = ""
     """Why the last unparsed value did not parse."""
     guesses: set[tuple[str, str]] = field(default_factory=set)
-    """The part (key or value) and format of each guess that may be wrong."""
+    """The formats that were guessed and may be wrong, as ("key" or "value", format)."""
     appending: bool = False
-    """Set while the records may be ahead of `positions`. Ctrl-C or an error leaves it set."""
+    """True while records are being added, and so may not agree with `positions`.
+
+    If Ctrl-C or an error leaves it set, the spool is not used again.
+    """
     _open: _Chunk = field(default_factory=_Chunk)
     _checks: deque[_Check] = field(default_factory=deque)
     _chunks: list[Any] = field(default_factory=list)
@@ -140,7 +154,10 @@ class Spool:
             self._check_open_chunk()
 
     def with_types_of(self, batches: Iterable[Batch]) -> Spool:
-        """The same records, for one query, under types that hold the values of `batches` too."""
+        """Return a spool with the same records, whose types also fit the values in `batches`.
+
+        It shares this spool's files, and is meant for one query only.
+        """
         self.finish()
         wider = replace(self, schema=deepcopy(self.schema), guesses=set(self.guesses))
         for batch in batches:
@@ -153,7 +170,10 @@ class Spool:
         return pa.Table.from_batches(self._chunks, _SCHEMA)
 
     def paths(self) -> list[Path]:
-        """Files with all records, the tail's too. They are valid until the next call."""
+        """Return Parquet files that hold all records, writing the tail to one for this purpose.
+
+        The next call overwrites the tail's file.
+        """
         path = self.directory / "tail.parquet"
         _write(self.tail(), path, "none")
         return [*(file.path for file in self.files), path]
@@ -163,7 +183,10 @@ class Spool:
         return any(file.unparsed for file in self.files) or bool(_unparsed(self.tail()))
 
     def finish(self) -> None:
-        """Store all records, and wait for the files. Raises the error of a write or a registry."""
+        """Store all appended records, and wait until the files are written.
+
+        Raises the error of any failed write, or of a failed request to the schema registry.
+        """
         self.appending = True
         if self._open.batches:
             self._check_open_chunk()
@@ -174,7 +197,7 @@ class Spool:
             file.written.result()
 
     def has_failed(self) -> bool:
-        """Whether records are missing from a file, or would be appended a second time."""
+        """Whether the spool is unusable, because a write failed or an append was interrupted."""
         return self.appending or any(file.written.exception() for file in self.files)
 
     def delete(self) -> None:
@@ -183,7 +206,7 @@ class Spool:
         shutil.rmtree(self.directory)
 
     def move_starts(self, starts: Offsets) -> None:
-        """Delete the files that hold only records before `starts`."""
+        """Set the start offsets, and delete the files that hold only earlier records."""
         self.finish()
         self.starts = starts
         for file in list(self.files):
@@ -194,21 +217,25 @@ class Spool:
     def _submit(self, work: Callable[[], _T]) -> Future[_T]:
         try:
             return self.pool.submit(work)
-        except RuntimeError:  # pools take no work once the main thread has ended
+        except RuntimeError:  # a pool refuses work once the main thread has ended
             done: Future[_T] = Future()
             done.set_result(work())
             return done
 
     def _is_plain(self) -> bool:
-        """Whether a value that fits the schema needs no other work.
+        """Whether a value that fits the schema can be stored as it is, without conversion.
 
-        Every envelope has the field payload, so none fits a schema without it.
+        A Connect envelope always needs conversion. It has the field `payload`, so it cannot fit a
+        schema that lacks that field.
         """
         is_json = self.value_format in ("auto", "json")
         return is_json and not self.schema.declared and "payload" not in self.schema.fields
 
     def _check_open_chunk(self) -> None:
-        """Types only widen, so a value that fits them now still does when its chunk is stored."""
+        """Close the current chunk and start its check, storing earlier chunks if too many wait.
+
+        Types only ever widen, so a value that fits them now still fits when its chunk is stored.
+        """
         chunk, self._open = self._open, _Chunk()
         values = joined_column(chunk.batches, keys=False)
         pattern = pattern_of(self.schema.fields) if self._is_plain() else None
@@ -258,7 +285,7 @@ class Spool:
         self._written += 1
 
     def _key_column(self, chunk: _Chunk) -> Any:
-        """Plain text needs no Python object for each key."""
+        """Return a chunk's keys as Arrow strings. Plain text keys need no Python object each."""
         headers = chain.from_iterable(b.headers for b in chunk.batches) if chunk.has_headers else ()
         names = {name for pairs in headers for name, _ in pairs}
         if self.key_format == "auto" and "__key_schema_id" not in names:
@@ -301,7 +328,11 @@ class Spool:
         return found.text().encode()
 
     def _values(self, batch: Batch) -> tuple[list[bytes | None], list[bytes | None]]:
-        """The values as JSON objects, and those that do not parse (empty if no value changes)."""
+        """Convert a batch's values to JSON objects, and widen the schema to fit them.
+
+        Returns the objects, and a parallel list with the raw values that did not parse. That list
+        is empty if no value needed conversion.
+        """
         if self._is_plain() and self.schema.fits(batch.values):
             return batch.values, []
         plain = self.value_format in ("auto", "json") and not self.schema.declared
@@ -350,7 +381,7 @@ class Spool:
             if found.format == "text":
                 raise ValueError("text; the value format `text` makes it the column value")
             if found.format == "hex" and names_a_schema(value, context):
-                self.decoder.decode(value, context, "registry")  # raises the reason
+                self.decoder.decode(value, context, "registry")  # raises an error that says why
             if found.format == "hex":
                 raise ValueError("binary data; choose a value format")
             if found.format not in _CERTAIN:
@@ -378,7 +409,7 @@ def _integers(numbers: Sequence[int]) -> Any:
 
 
 def _repeated(numbers: list[int], batches: list[Batch]) -> Any:
-    """The number of each batch, once for each of its records."""
+    """Return an array that repeats each batch's entry in `numbers` once for each of its records."""
     found = array("q")
     for number, batch in zip(numbers, batches, strict=True):
         found += array("q", [number]) * len(batch)
@@ -386,7 +417,8 @@ def _repeated(numbers: list[int], batches: list[Batch]) -> Any:
 
 
 def _offsets(batches: list[Batch]) -> Any:
-    if any(batch.index(batch.next_offset - len(batch)) for batch in batches):  # compaction's gaps
+    # Compaction has left gaps, so the offsets cannot be computed from the batches' ends.
+    if any(batch.index(batch.next_offset - len(batch)) for batch in batches):
         return _integers(_joined(batch.offsets for batch in batches))
     ends = list(accumulate(map(len, batches)))
     shifts = [batch.next_offset - 1 - end for batch, end in zip(batches, ends, strict=True)]
@@ -434,7 +466,7 @@ def _strings(column: list[bytes | None]) -> Any:
 
 
 def _headers(chunk: _Chunk, count: int) -> Any:
-    """A map for each record. Of headers with the same name, the last wins."""
+    """Return each record's headers as an Arrow map. If a name is repeated, the last one wins."""
     if not chunk.has_headers:
         ends = pa.repeat(pa.scalar(0, pa.int32()), count + 1)
         return pa.MapArray.from_arrays(ends, pa.array([], pa.string()), pa.array([], pa.string()))

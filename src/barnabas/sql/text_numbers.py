@@ -1,4 +1,7 @@
-"""Finds columns of text that hold numbers and that a query orders or compares: '10' is less than '9'."""
+"""Warns when a query orders or compares a text column that holds numbers.
+
+As text, '10' is less than '9', which is rarely what the user meant.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +27,9 @@ _ORDERED_ARGUMENTS: Final = {
 
 
 def ordered_columns(cursor: Any, sql: str) -> set[FieldPath]:
-    """The fields that are ordered or compared without a cast: topic and path, in lower case.
+    """Return the fields that the query orders or compares without a cast.
 
-    The topics' views must exist.
+    Each is a path that begins with the topic, in lower case. The topics' views must already exist.
     """
     tree = views.parse(cursor, sql)
     if not any(_operands(n) or n.get("show_type") == "SUMMARY" for n in views.nodes(tree)):
@@ -37,7 +40,10 @@ def ordered_columns(cursor: Any, sql: str) -> set[FieldPath]:
 
 
 def warnings(cursor: Any, spool: Spool, ordered: set[FieldPath]) -> Iterator[str]:
-    """For each of `ordered` that is text in the spool's view, and whose first values are mostly numbers."""
+    """Yield a warning for each field in `ordered` that is text but mostly holds numbers.
+
+    Only this spool's fields are considered, and only their first values are sampled.
+    """
     if not ordered:
         return
     table = views.identifier(spool.topic)
@@ -71,34 +77,37 @@ def _operands(node: _Node) -> list[_Node]:
     if str(node.get("type")).endswith(_INEQUALITIES):
         found += [node[key] for key in ("left", "right", "input", "lower", "upper") if key in node]
     if chosen := _ORDERED_ARGUMENTS.get(str(node.get("function_name")).lower()):
-        # DuckDB 2 has the first form, DuckDB 1 the second.
+        # DuckDB 2 calls them "arguments", and DuckDB 1 "children".
         given = [each["expression"] for each in node.get("arguments", ())]
         found += (given or node.get("children", []))[chosen]
     return found
 
 
 class _Column(NamedTuple):
-    """A column within a query, and the topics' fields that reach it unchanged. Names are in lower case."""
+    """A column within a query, and the topics' fields whose values reach it unchanged.
+
+    All names are in lower case.
+    """
 
     name: str
     fields: tuple[FieldPath, ...] = ()
     table: str = ""
     hidden: bool = False
-    """A join leaves it out of a plain `*`."""
+    """Whether a plain `*` omits the column, as it does for the second copy of a join's key."""
 
 
 _Ctes = dict[str, list[_Column]]
 
 
 class _Tracer:
-    """Follows columns through a query, and collects the fields of all operands in `ordered`."""
+    """Traces columns back to topics' fields, and collects those that are ordered or compared."""
 
     def __init__(self, cursor: Any) -> None:
         self._cursor = cursor
         self.ordered: set[FieldPath] = set()
 
     def query(self, node: _Node, ctes: _Ctes, outer: list[_Column]) -> list[_Column]:
-        """The columns of a query's result. `outer` has those of the queries around it."""
+        """Return the columns of a query's result. `outer` has the columns of enclosing queries."""
         for entry in node.get("cte_map", {}).get("map", ()):
             columns = self.query(views.first_query(entry["value"]), ctes, outer)
             ctes = ctes | {entry["key"].lower(): _renamed(columns, entry["value"]["aliases"])}
@@ -120,7 +129,8 @@ class _Tracer:
             if position := views.whole_number(each) or each.get("index"):
                 self._order(result[position - 1 : position])
             else:
-                scope = inputs if each.get("expr") else result  # columns('pattern') reads the input
+                # columns('pattern') refers to the input columns, and not to the result.
+                scope = inputs if each.get("expr") else result
                 self._order(self._expression(each, scope, inputs + outer))
                 self._visit(each, ctes, inputs, result + outer)
         return result
@@ -179,13 +189,13 @@ class _Tracer:
     def _star(self, node: _Node, inputs: list[_Column]) -> list[_Column]:
         table = node["relation_name"].lower()
         columns = [each for each in inputs if (each.table == table if table else not each.hidden)]
-        if node.get("expr") and columns:  # columns('pattern')
+        if node.get("expr") and columns:  # the star is columns('pattern')
             row = ", ".join(f"null as {views.identifier(each.name or '?')}" for each in columns)
             return [
                 _named((n,), columns)
                 for n in self._names(f"from (select {row})", select_list=[node])
             ]
-        if not columns:  # the fields of a struct
+        if not columns:  # the star expands the fields of a struct
             for path in _named((table,), inputs).fields[:1]:
                 struct = f"select unnest({'.'.join(map(views.identifier, path))})"
                 names = self._names(f"{struct} from {views.identifier(path[0] or '?')}")
@@ -207,7 +217,10 @@ class _Tracer:
         return found
 
     def _names(self, sql: str = "select *", **parts: object) -> list[str]:
-        """The columns of `sql` with these parts of its tree replaced; none if it does not bind alone."""
+        """Return the column names of `sql`, after replacing `parts` of its syntax tree.
+
+        The list is empty if DuckDB cannot bind that query on its own.
+        """
         tree = views.parse(self._cursor, sql)
         tree["statements"][0]["node"].update(parts)
         try:
@@ -224,7 +237,7 @@ def _means(name: str | _Node, column: _Column) -> bool:
 
 
 def _named(path: FieldPath, columns: list[_Column]) -> _Column:
-    """What `table.column.field` or `column.field` means."""
+    """Resolve a reference such as `table.column.field` or `column.field` among `columns`."""
     for length in (2, 1):
         for each in columns:
             if path[:length] == (each.table, each.name)[-length:]:

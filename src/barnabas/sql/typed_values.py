@@ -1,4 +1,7 @@
-"""Turns the values of Avro, MessagePack and numbers into JSON, and keeps the types that JSON lacks."""
+"""Converts decoded Avro, MessagePack and numeric values to JSON, with their SQL types.
+
+The types are returned separately, because JSON has no decimals, dates or times.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +20,15 @@ from barnabas.wire.micros_header import Times, places
 _MAX_PRECISION: Final = 38
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _PYTHON_MICROS: Final = range(-62_135_596_800 * 10**6, 253_402_300_800 * 10**6)
-"""The years 1 to 9999."""
+"""The range of Python's `datetime`, the years 1 to 9999, in microseconds since 1970."""
 _PLAIN: Final = {float: "DOUBLE", date: "DATE", time: "TIME"}
 
 
 def typed_json(value: object, times: Times | None = None) -> tuple[bytes, Declaration]:
-    """A JSON object, with what is no mapping in its field `value`, and the SQL types of its fields.
+    """Return a value as a JSON object, and the SQL types of its fields.
 
-    Values with the same types share one declaration. `times` are those of the record's header with
-    microseconds.
+    A value that is not a dict goes into the field `value`. Values with the same types share one
+    `Declaration`. `times` come from the record's microseconds header.
     """
     value = _with_micros(value, times) if times else value
     kinds: dict[FieldPath, str | None] = {}
@@ -38,11 +41,14 @@ def typed_json(value: object, times: Times | None = None) -> tuple[bytes, Declar
 def planned_json(
     value: object, plan: JsonConversion, times: Times | None
 ) -> tuple[bytes | None, Declaration]:
-    """A registry's record as JSON. Where its schema has no one type, the values give theirs."""
+    """Return the JSON and the SQL types of a value that has a schema in the registry.
+
+    Where the schema does not fix a field's type, the type is taken from the value.
+    """
     if isinstance(value, msgspec.Raw):
         try:
             return plan.from_json(bytes(value), times)
-        except ValueError:  # a producer need not check JSON against its schema
+        except ValueError:  # producers may write JSON that violates its schema
             return bytes(value), NOTHING_DECLARED
     value = _with_micros(value, times) if times else value
     if plan.declares_all:
@@ -71,11 +77,11 @@ def _walk(value: object, path: FieldPath, kinds: dict[FieldPath, str | None]) ->
         return {key: _walk(each, (*path, str(key)), kinds) for key, each in value.items()}
     if isinstance(value, list | tuple):
         return [_walk(each, path, kinds) for each in value]
-    # Finite floats need no declaration. Under a map's keys, they would each have their own.
+    # A finite float needs no declared type. In a map, it would add a declaration for each key.
     if value is None or (isinstance(value, float) and math.isfinite(value)):
         return value
     if kinds.setdefault(path, kind := _kind(value)) != kind:
-        kinds[path] = None  # the elements of a list disagree
+        kinds[path] = None  # a list's elements have different types
     if isinstance(value, float):
         return str(Decimal(value))
     return exact(value) if isinstance(value, Decimal) else value

@@ -1,4 +1,7 @@
-"""SQL text: which tables a query names, and the view that presents a spool as a table."""
+"""Analyses and generates SQL: the tables that a query names, and the view for each topic.
+
+A view presents a topic's local copy (`Spool`) as a table, with a column for each field.
+"""
 
 from __future__ import annotations
 
@@ -29,22 +32,22 @@ _MAX_TIMESTAMP_MS: Final = 253_402_300_799_999  # the end of the year 9999
 
 
 def identifier(name: str) -> str:
-    """A quoted identifier."""
+    """Quote a name as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def literal(text: object) -> str:
-    """A string literal."""
+    """Quote text as an SQL string literal."""
     return "'" + str(text).replace("'", "''") + "'"
 
 
 def table_names(connection: Any, sql: str) -> list[str]:
-    """The tables that a query reads. Raises `SqlError` unless it is one SELECT."""
+    """Return the tables that a query reads. Raises `SqlError` unless it is a single SELECT."""
     return list(dict.fromkeys(_tables(parse(connection, sql), frozenset())))
 
 
 def unused_columns(connection: Any, sql: str) -> frozenset[str]:
-    """Those of `_key`, `_timestamp` and `_headers` that a query certainly does not read."""
+    """Return those of `_key`, `_timestamp` and `_headers` that the query certainly does not use."""
     found = list(nodes(parse(connection, sql)))
     tables = [each for each in found if each.get("type") == "BASE_TABLE"]
     rows = {each[name].lower() for each in tables for name in ("table_name", "alias")}
@@ -78,7 +81,7 @@ def with_topic_list(connection: Any, sql: str, topics: Callable[[], Iterable[str
 
 
 def unparse(connection: Any, tree: Any) -> str:
-    """The SQL of a syntax tree."""
+    """Convert a syntax tree back to SQL."""
     return str(
         connection.execute("select json_deserialize_sql(?)", [json.dumps(tree)]).fetchall()[0][0]
     )
@@ -90,7 +93,7 @@ def _is_listing(node: dict[str, Any]) -> bool:
 
 
 def nodes(tree: Any) -> Iterator[dict[str, Any]]:
-    """Every node of a syntax tree, each before those within it."""
+    """Yield every node of a syntax tree, parents before their children."""
     if isinstance(tree, dict):
         yield tree
     if isinstance(tree, dict | list):
@@ -104,16 +107,16 @@ def first_query(tree: dict[str, Any]) -> dict[str, Any]:
 
 
 def whole_number(node: dict[str, Any]) -> int | None:
-    """The value of an expression that is only digits."""
+    """Return the value of an expression that is a literal of only digits, and otherwise None."""
     if node.get("class") != "CONSTANT":
         return None
-    # DuckDB 2 has the first form, DuckDB 1 the second.
+    # DuckDB 2 has the key "literal", and DuckDB 1 has "value".
     text = str(node["literal"].get("text") if "literal" in node else node["value"].get("value"))
     return int(text) if text.isdecimal() else None
 
 
 def parse(connection: Any, sql: str) -> Any:
-    """DuckDB's syntax tree of one statement. Raises `SqlError`."""
+    """Return DuckDB's syntax tree of one statement. Raises `SqlError`."""
     tree = json.loads(connection.execute("select json_serialize_sql(?)", [sql]).fetchall()[0][0])
     if tree["error"] and tree["error_type"] != "not implemented":
         raise SqlError(
@@ -148,9 +151,11 @@ def _tables(node: Any, ctes: frozenset[str]) -> Iterator[str]:
 
 
 def stored_rows(spool: Spool, tail: str, times: TimeRange) -> str:
-    """A query for the spool's records from its starts on. `tail` names the table in memory.
+    """Return SQL that selects the spool's records from its start offsets on, within `times`.
 
-    It has one source. With a union, DuckDB can no longer spill a group-by once one side has ended.
+    `tail` names the table of the records that are in memory. If the spool has files, those records
+    are read from a file too. With a union of two sources, DuckDB could not spill a group-by once
+    one side had ended.
     """
     source = f"select * from {identifier(tail)}"
     if spool.files:
@@ -167,7 +172,10 @@ def stored_rows(spool: Spool, tail: str, times: TimeRange) -> str:
 
 
 class _Column(NamedTuple):
-    """A field, its column's name, and the number in that name's suffix, or 0."""
+    """A field and its column's name.
+
+    If the field's name was taken, the column's has the suffix `_N`. `suffix` is that number, or 0.
+    """
 
     field: str
     name: str
@@ -188,17 +196,20 @@ def _columns(spool: Spool) -> Iterator[_Column]:
 
 
 def plain_fields(spool: Spool) -> set[str]:
-    """The fields whose columns have their names."""
+    """Return the fields whose columns have the field's own name, without a suffix."""
     return {each.field for each in _columns(spool) if not each.suffix}
 
 
 def key_type(spool: Spool) -> str:
-    """The type of `_key`."""
+    """Return the SQL type of the column `_key`."""
     return _KEY_TYPES.get(spool.key_format, "VARCHAR")
 
 
 def renamed_fields(spool: Spool, sql: str) -> dict[str, str]:
-    """The columns of the fields that `sql` seems to name, but whose names mean another column."""
+    """Return the fields that `sql` seems to refer to, but whose columns were renamed.
+
+    Each maps to its column's name. In the query, the field's own name means another column.
+    """
     words = set(re.findall(r"\w+", sql.lower()))
     return {
         each.field: each.name
@@ -210,10 +221,11 @@ def renamed_fields(spool: Spool, sql: str) -> dict[str, str]:
 
 
 def view(spool: Spool, rows: str, sql: str, *, keep_unparsed: bool, wide: bool = False) -> str:
-    """A query that gives `rows` a column for each field.
+    """Return SQL that presents `rows` with a column for each field.
 
-    Fields that `sql` mentions are extracted apart from the others, so that DuckDB skips the others
-    unless the query needs them. With `wide`, whole numbers that may yet become DOUBLE have that type.
+    Fields that `sql` mentions are extracted separately from the others, so that DuckDB can skip the
+    others. With `wide`, integer columns that a later record could turn into DOUBLE are given that
+    type.
     """
     text = sql.lower()
     groups: dict[str, dict[str, Any]] = {}

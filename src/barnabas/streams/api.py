@@ -37,11 +37,17 @@ from barnabas.streams.topology.plan import TopologyPlan
 
 CLOSE_TIMEOUT_S: Final = 30.0
 METRICS_TIMEOUT_S: Final = 5.0
-"""Below the ten seconds after which Prometheus and OpenTelemetry give up on all parts."""
+"""How long `metrics()` waits for a busy worker.
+
+Prometheus and OpenTelemetry abandon the whole collection after ten seconds, so this is shorter.
+"""
 YOUNG_OBJECTS: Final = 50_000
 _log = logging.getLogger("barnabas.streams")
 _running: Final[dict[KafkaStreams, int]] = {}
-"""The instances that have started and not ended, each with its process, which a fork is not."""
+"""The instances that have started and not ended, each with the id of the process that started it.
+
+A forked child inherits this dict, and must ignore the entries of its parent.
+"""
 
 
 class KafkaStreams:
@@ -179,7 +185,11 @@ class KafkaStreams:
         return self._runner
 
     def _meet_earlier(self, *, replaces: bool) -> None:
-        """A notebook's cell that runs again loses its variable for the instance that it started."""
+        """Warn about this process's other instances of the same application, or close them.
+
+        When a notebook's cell runs again, it overwrites the variable that held the earlier
+        instance. That instance keeps running, and the user has no way to reach it.
+        """
         own = self._application
         for other, pid in list(_running.items()):
             earlier = other._application
@@ -278,7 +288,8 @@ class KafkaStreams:
     def close(self, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """Commit, leave the group and stop.
 
-        Called from a processing step, or inside `async with`, it only asks for the stop.
+        When called from a processing step, or inside `async with`, it requests the stop and returns
+        without waiting.
 
         Args:
             timeout: After this many seconds it stops without the commit.
@@ -323,7 +334,10 @@ class KafkaStreams:
         return self._runner
 
     def pause(self) -> None:
-        """Stop processing. The instance keeps its tasks, and still restores and answers queries."""
+        """Stop processing records until `resume` is called.
+
+        The instance keeps its tasks, and continues to restore stores and serve queries.
+        """
         self._paused = True
         if self._runner is not None:
             self._runner.pause(True)
@@ -346,7 +360,7 @@ class KafkaStreams:
         finally:
             disk.close()
 
-    # -- looking at it --
+    # -- monitoring and queries --
 
     @property
     def state(self) -> State:
@@ -354,14 +368,14 @@ class KafkaStreams:
         return State.CREATED if self._runner is None else self._runner.state
 
     def status(self) -> list[ProcessStatus]:
-        """Tasks, lags, restores and counters of each of its processes."""
+        """Return the tasks, lags, restores and counters of each of the instance's processes."""
         return [] if self._runner is None else self._runner.status()
 
     def metrics(self) -> Metrics:
-        """Return the metrics of all its processes. Thread-safe. See docs/monitoring.md.
+        """Return the metrics of all the instance's processes. Thread-safe. See docs/monitoring.md.
 
-        There is only `client_state` before the start, after the end, and when a processing step
-        blocks for more than five seconds.
+        The only metric is `client_state` if the instance has not started or has stopped, or if a
+        processing step blocks for more than five seconds.
         """
         statuses = [] if self._runner is None else self._runner.status(METRICS_TIMEOUT_S)
         return metrics_of(statuses, self.state)
@@ -417,9 +431,11 @@ async def _outcome(future: Future[None]) -> None:
 
 @contextmanager
 def _brief_if_uncaught() -> Iterator[None]:
-    """After a `StreamsError` in the block, such errors end the program with just their message.
+    """If the block raises a `StreamsError`, install an exception hook that prints it briefly.
 
-    The error is raised unchanged, and an exception hook that the program has set stays in place.
+    An uncaught `StreamsError` then shows its message and the traceback of its cause, without the
+    library's frames. The error itself is raised unchanged. If the program has set a hook of its
+    own, that hook stays in place.
     """
     try:
         yield
@@ -440,7 +456,7 @@ def _print_uncaught(
 
 @contextmanager
 def _stop_signals(stop: Callable[[], None]) -> Iterator[None]:
-    """The first SIGINT or SIGTERM calls `stop`; a second one acts as it did before."""
+    """Make the first SIGINT or SIGTERM call `stop`. A second one goes to the earlier handler."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -480,7 +496,11 @@ def _default_logging() -> Iterator[None]:
 
 @contextmanager
 def _fewer_collections() -> Iterator[None]:
-    """A batch is thousands of short-lived objects; by default each would survive a collection."""
+    """Make the garbage collector run less often while the block runs.
+
+    Processing a batch creates thousands of short-lived objects. With the default threshold, a
+    collection would run while they are all still alive, and each would survive it.
+    """
     before = gc.get_threshold()
     gc.set_threshold(before[0] and max(before[0], YOUNG_OBJECTS), *before[1:])
     try:

@@ -1,8 +1,17 @@
-"""Which member runs which task: balanced, sticky, cooperative, and warmed up (KIP-441). Pure.
+"""Decides which member of the group runs which task, with warm-up replicas as in KIP-441. Pure.
 
-A stateful task runs where its state is most recent. If balance wants it elsewhere, that member gets
-a warm-up replica first. A task never goes to one member while another still runs it: the owner gives
-it up in one rebalance, and the next one hands it over.
+The group's leader calls `assign` in each rebalance (see `rebalance.py`). It works in four steps:
+
+1. Balance. The tasks of each sub-topology are spread evenly, moving as few as possible. This gives
+   each task a *target* member.
+2. Place. A stateful task goes to its target only if the target's state is recent enough. Otherwise
+   it goes to a member that has recent state, and the target gets a *warm-up* replica: a standby
+   task that triggers another rebalance when it has caught up. This avoids a pause for a long
+   restore.
+3. Hand over. A task is never given to one member while another still runs it. The owner gives the
+   task up in this rebalance and rejoins, and the new member gets it in the next. Meanwhile the new
+   member keeps a stateful task as a standby.
+4. Add the standby replicas that `num.standby.replicas` requires.
 """
 
 from __future__ import annotations
@@ -27,42 +36,48 @@ class TaskId(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> TaskId:
-        """The reverse of `str`. Raises `ValueError`."""
+        """Parse an id such as "0_3". Raises `ValueError`."""
         subtopology, partition = text.split("_")
         return cls(int(subtopology), int(partition))
 
 
 @dataclass(frozen=True, slots=True)
 class MemberState:
-    """What a member has."""
+    """The tasks and the local state that a member reports when it joins the group."""
 
     instance: str
-    """The same for all processes of one `KafkaStreams`."""
+    """The id of the member's `KafkaStreams` instance. All processes of an instance share it."""
     generation: int = -1
-    """The generation that gave it `active`."""
+    """The generation in which `active` was assigned. If two members claim a task, the later wins.
+    """
     active: frozenset[TaskId] = frozenset()
     caught_up: frozenset[TaskId] = frozenset()
-    """Running tasks, and replicas within the acceptable lag."""
+    """The running tasks, and the restoring and standby tasks within `acceptable.recovery.lag`."""
     offsets: Mapping[TaskId, int] = field(default_factory=dict)
     """For each task with local state, the sum of its changelog offsets."""
 
 
 @dataclass(slots=True)
 class MemberTasks:
-    """What a member gets."""
+    """The tasks that an assignment gives to a member."""
 
     active: set[TaskId] = field(default_factory=set)
     standby: set[TaskId] = field(default_factory=set)
     warmup: set[TaskId] = field(default_factory=set)
-    """Those of `standby` for which it should ask for a rebalance once it has caught up."""
+    """The standby tasks that are to become active here. The member rejoins when one has caught up.
+    """
     rejoin: bool = False
-    """It must give up tasks, and then rejoin so that they can be handed over."""
+    """Whether the member must give up tasks, and then rejoin so that others can be given them."""
 
 
 def assign(
     tasks: Mapping[TaskId, int | None], members: Mapping[str, MemberState], config: StreamsConfig
 ) -> dict[str, MemberTasks]:
-    """`tasks` has the sum of each task's changelog end offsets, or None if it has no changelog."""
+    """Return the tasks of each member, by member id.
+
+    `tasks` maps each task to the sum of its changelogs' end offsets, or to None if it has no
+    changelog.
+    """
     return _Assignor(tasks, members, config).run()
 
 
@@ -111,7 +126,7 @@ class _Assignor:
         return max(end - state.offsets.get(task, 0), 0)
 
     def _balance(self, tasks: Sequence[TaskId], load: Counter[str]) -> dict[TaskId, str]:
-        """Spread one sub-topology evenly, moving as few tasks as that allows."""
+        """Return a target for each task of a sub-topology: evenly spread, with few moves."""
         owned = {m: [t for t in tasks if self._owners.get(t) == m] for m in self._ids}
         free = [task for task in tasks if task not in self._owners]
         each, extra = divmod(len(tasks), len(self._ids))
@@ -124,7 +139,7 @@ class _Assignor:
         takers = [member for member in self._ids if len(owned[member]) < quota[member]]
         targets: dict[TaskId, str] = {}
         for member, mine in owned.items():
-            # It gives away the tasks that others have restored the most of.
+            # The member keeps the tasks on which the others lag most, and gives away the rest.
             mine.sort(key=lambda task: -min((self._lag(m, task) for m in takers), default=0))
             kept = mine[: quota[member]]
             targets.update(dict.fromkeys(kept, member))
@@ -137,14 +152,22 @@ class _Assignor:
         return targets
 
     def _place(self, task: TaskId, target: str) -> str:
-        """The target if its state is recent enough; else a member whose state is."""
+        """Return the member that should run the task now.
+
+        That is the first of these whose state is recent enough: the target, the current owner, and
+        the member with the least lag.
+        """
         lags = {member: self._lag(member, task) for member in self._ids}
         best = min(lags, key=lags.__getitem__)
         limit = max(lags[best], self._config.acceptable_recovery_lag)
         return next(m for m in (target, self._owners.get(task, best), best) if lags[m] <= limit)
 
     def _add_standbys(self, placed: Mapping[TaskId, str]) -> None:
-        """On other instances where there are any; then evenly; then where the state is."""
+        """Choose the members that keep a standby replica of each stateful task.
+
+        The first preference is an instance that has no copy of the task yet. The second is an even
+        spread, and the third a member that already has the state.
+        """
         stateful = [task for task in placed if self._ends[task] is not None]
         replicas = min(self._config.num_standby_replicas, len(self._ids) - 1)
         fair = -(-len(stateful) * replicas // len(self._ids))

@@ -39,22 +39,29 @@ _RECORD_ERRORS: Final = frozenset(
 )
 _TIME_LIMITS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
 Refused: TypeAlias = Callable[[OutputBatch, int, Exception], None]
-"""Called for a record that cannot be written; raises to stop the application."""
+"""A callback for a record that cannot be written: (batch, the record's index, error).
+
+If it returns, the record is skipped. If it raises, the application stops.
+"""
 
 
 class _Limits(NamedTuple):
-    """What a topic accepts."""
+    """The limits that a topic puts on its records."""
 
     record_bytes: int
     needs_key: bool
     time_span: tuple[int, int] | None = None
-    """How far a timestamp may be before and after the clock."""
+    """How far a timestamp may be before and after the wall clock, in milliseconds."""
 
 
 class RecordCollector:
-    """A refused batch spoils its transaction, and does not tell which record was at fault. So
-    records are checked against the topic's limits before they are sent: always where that is
-    cheap and exact, and for any topic once the broker has refused a batch of it."""
+    """The producer of a process, which checks records against their topic's limits.
+
+    A batch that the broker refuses aborts its transaction, and the error does not say which record
+    was at fault. So records are checked before they are sent. Checks that are cheap and exact
+    always run. Once the broker has refused a batch, the tasks roll back, and that topic gets the
+    remaining checks too (`_strict`).
+    """
 
     def __init__(
         self, ports: Ports, plan: TopologyPlan, settings: Settings, admin: Admin, process_id: str
@@ -76,7 +83,7 @@ class RecordCollector:
         self.records_sent = 0
 
     async def open(self) -> None:
-        """Start a producer. Under exactly-once that ends the transaction of the one before."""
+        """Start a producer. Under exactly-once, this ends the previous one's transaction."""
         self._cluster = Cluster(
             self._ports, self._settings.addresses, self._settings.producer_client
         )
@@ -90,11 +97,14 @@ class RecordCollector:
 
     @property
     def transactional(self) -> bool:
-        """Whether it sends in transactions."""
+        """Whether records are sent in transactions."""
         return self._config.transactional_id is not None
 
     async def close(self) -> None:
-        """Abort the transaction, or else deliver what was sent, as far as that is quick."""
+        """Close the producer, waiting at most `CLOSE_MS`.
+
+        An open transaction is aborted. Without transactions, the buffered records are delivered.
+        """
         sender, cluster = self._sender, self._cluster
         self._sender = self._cluster = None
         if sender is None or cluster is None:
@@ -109,15 +119,16 @@ class RecordCollector:
 
     @property
     def connections_opened(self) -> int:
-        """See `Cluster`."""
+        """The number of connections that the current producer has opened."""
         return 0 if self._cluster is None else self._cluster.connections_opened
 
     @property
     def login_refused(self) -> bool:
-        """Whether a broker has been refusing its logins."""
+        """Whether a broker has been refusing the producer's logins."""
         return self._cluster is not None and self._cluster.login_error is not None
 
     def _settled(self, batch: ProducerBatch) -> None:
+        """Record the outcome of a batch: its end offset, or its error if that is the first."""
         if batch.error is None:
             if batch.base_offset >= 0:
                 name = batch.topic, batch.partition
@@ -127,6 +138,7 @@ class RecordCollector:
             self._failure = self._judge(batch.topic, batch.error)
 
     def _judge(self, topic: str, error: Exception) -> Exception:
+        """Convert a write error to `RollbackNeeded` if a retry may succeed, or to a fatal error."""
         cause = root_cause(error)
         refused = isinstance(cause, KafkaError) and cause.code in _RECORD_ERRORS
         if refused and topic not in self._strict:
@@ -138,7 +150,7 @@ class RecordCollector:
         return StreamsError(f"Cannot write to topic {topic!r}: {error}")
 
     def check(self) -> None:
-        """Raise the first failure of a write. Nothing may be committed after one."""
+        """Raise the first write error, if there has been one. Nothing may be committed after it."""
         if self._failure is not None:
             raise self._failure
 
@@ -152,7 +164,10 @@ class RecordCollector:
         return sender
 
     async def send(self, output: OutputBatch, refused: Refused) -> None:
-        """Hand records to the producer; waits while its buffer is full."""
+        """Pass records to the producer, waiting while its buffer is full.
+
+        `refused` is called for each record that the topic would not accept.
+        """
         if not len(output):
             return
         sender = await self._begin()
@@ -176,18 +191,18 @@ class RecordCollector:
         now = self._ports.clock.monotonic_ms()
         _, expires_ms = self._partitions.get(topic, (0, now))
         if now >= expires_ms:
-            # The broker would create an internal topic with the wrong partitions and configs.
+            # Never auto-create an internal topic: it would get the wrong partitions and configs.
             count = await sender.prepare(topic, create=topic not in self._internal)
             self._partitions[topic] = count, now + PARTITIONS_MAX_AGE_MS
 
     async def _describe(self, topic: str) -> _Limits | None:
-        """None if the producer's own check is enough."""
+        """Look up a topic's limits. Return None if the producer's own size check covers them."""
         resource = ConfigResource(ResourceType.TOPIC, topic)
         most, needs_key = self._config.max_request_size, False
         try:
             names = ["max.message.bytes", "cleanup.policy", *_TIME_LIMITS]
             found = (await self._admin.describe_configs([resource], names))[resource]
-        except AdminError:  # for example, no permission: the broker still has the last word
+        except AdminError:  # for example, no permission; the broker still enforces the limits
             return None
         if (entry := found.get("max.message.bytes")) is not None and entry.value:
             allowed = int(entry.value)
@@ -212,14 +227,14 @@ class RecordCollector:
             output = _acceptable(output, limits, refused, now)
         try:
             await _send_many(sender, output)
-        except RecordTooLarge:  # nothing was taken
+        except RecordTooLarge:  # the producer has queued none of the records
             output = _acceptable(output, limits, refused, now)
             await _send_many(sender, output)
         if not output.topic.endswith(MANIFEST_SUFFIX):
             self.records_sent += len(output)
 
     async def flush(self) -> None:
-        """Wait until all that was sent is written. Raises as `check`."""
+        """Wait until every record sent so far is written, then raise any write error."""
         assert self._sender is not None
         await self._sender.flush()
         self.check()
@@ -227,7 +242,11 @@ class RecordCollector:
     async def commit_transaction(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata], group: GroupMetadata
     ) -> None:
-        """After `flush`: add the offsets, which the group's generation fences, and commit."""
+        """Add the offsets to the transaction, and commit it. Call `flush` first.
+
+        The broker refuses the offsets if `group` is out of date, which fences a process that has
+        lost its tasks.
+        """
         if not offsets and not self._in_transaction:
             return
         transactions = (await self._begin()).transactions
@@ -250,7 +269,10 @@ async def _send_many(sender: Sender, output: OutputBatch) -> None:
 
 
 def _acceptable(output: OutputBatch, limits: _Limits, refused: Refused, now: int) -> OutputBatch:
-    """The records that the topic accepts; `refused` is called for the others."""
+    """Return the records that are within the limits, and call `refused` for each of the others.
+
+    A changelog record must not be skipped, so one that exceeds a limit raises `StreamsError`.
+    """
     kept = OutputBatch(output.topic, output.partition, output.store)
     before, after = limits.time_span or (FOREVER, FOREVER)
     rows = zip(output.keys, output.values, output.timestamps, output.headers, strict=True)

@@ -47,7 +47,10 @@ def _setting(default: Any, *, low: int = 0, choices: tuple[str, ...] = ()) -> An
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamsConfig:
-    """Kafka's settings with underscores for dots. docs/streams.md says what each does."""
+    """The settings of the runtime, under Kafka's names with underscores for dots.
+
+    docs/streams.md says what each does.
+    """
 
     application_id: str = ""
     processing_guarantee: str = _setting(
@@ -92,7 +95,10 @@ class StreamsConfig:
         return store in self.allow_changed_stores.replace(",", " ").split()
 
     def commit_interval(self, *, behind: bool) -> int:
-        """Milliseconds between commits. By default they are rarer while input is waiting."""
+        """Return the milliseconds between commits. `behind` says whether input is waiting.
+
+        Under exactly-once, the default interval is longer while input is waiting.
+        """
         if self.commit_interval_ms is not None:
             return self.commit_interval_ms
         if self.exactly_once and not behind:
@@ -101,7 +107,7 @@ class StreamsConfig:
 
 
 class ConsumerSettings(NamedTuple):
-    """The settings of one reader."""
+    """The client and consumer settings of one `PartitionReader`."""
 
     client: ClientConfig
     consumer: ConsumerConfig
@@ -124,10 +130,12 @@ class Settings:
     """Whether the user has set `timestamp.after.max.ms`."""
 
     def for_subtraction(self) -> Settings:
-        """The settings for a topology that regroups a table.
+        """Return the settings for a topology that regroups a table, which turn transactions on.
 
-        A subtraction that is repeated after a crash makes a count too low, which at-least-once does
-        not allow. So it commits in transactions, whose timeout allows for steps as slow as without.
+        Regrouping subtracts a row's old value from an aggregate. A subtraction that is repeated
+        after a crash makes a count too low, which at-least-once does not allow. The transaction
+        timeout is raised to cover the session timeout, so that steps may be as slow as they could
+        be without transactions.
         """
         interval = self.streams.commit_interval(behind=True)
         needed = interval + self.main.consumer.session_timeout_ms
@@ -141,7 +149,7 @@ class Settings:
         )
 
     def transactional(self, transactional_id: str) -> ProducerConfig:
-        """The producer's settings, with this id under exactly-once."""
+        """Return the producer's settings. Under exactly-once they include `transactional_id`."""
         if not self.streams.exactly_once:
             return self.producer
         return replace(self.producer, transactional_id=transactional_id)
@@ -154,7 +162,11 @@ _TASK: Final = {setting_name(each.name): each for each in fields(TaskConfig)}
 def streams_settings(
     config: Mapping[str, object] | None, options: Mapping[str, object]
 ) -> Settings:
-    """Check a dict of Kafka's names and keywords. Raises `ValueError`, `TypeError`."""
+    """Validate the settings and split them among Streams and its clients.
+
+    `config` uses Kafka's names, and `options` has underscores for dots. Raises `ValueError` or
+    `TypeError`.
+    """
     if config is not None and not isinstance(config, Mapping):
         raise TypeError(f"settings have names, such as application_id={config!r}")
     given = dict(config or {})
@@ -180,7 +192,10 @@ def streams_settings(
 
 
 def split_address(name: str, address: str) -> tuple[str, int]:
-    """`HOST:PORT`, or a port on loopback. Raises `ValueError`."""
+    """Parse `HOST:PORT`, or a bare port, which means loopback.
+
+    Raises `ValueError`, whose message names the setting `name`.
+    """
     found = host_port(address if ":" in address else f":{address}")
     if found is None or found[1] >= 65_536:
         raise ValueError(f"{name}: {address!r} is neither PORT nor HOST:PORT")
@@ -234,7 +249,11 @@ def _number(name: str, value: object, low: int) -> int:
 def _with_clients(
     streams: StreamsConfig, task: TaskConfig, topics: dict[str, str], given: dict[str, object]
 ) -> Settings:
-    """A name without a prefix goes to each client, unless only the other kind of client has it."""
+    """Distribute the remaining settings in `given` among the clients, and return all settings.
+
+    A setting without a prefix goes to every client, except that consumers do not get those that
+    only producers have, and vice versa.
+    """
     of_producer = {*CLIENT, *PRODUCER, *unsupported_configs.PRODUCER}
     of_consumer = {*CLIENT, *unsupported_configs.CONSUMER}
     of_consumer |= {setting_name(each.name) for each in fields(ConsumerConfig)}

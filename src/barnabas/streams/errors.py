@@ -30,11 +30,14 @@ _NO_DAMAGE = (
     *(os.strerror(code).lower() for code in (*EXHAUSTION_ERRNOS, errno.EACCES, errno.EROFS)),
     *("out of memory", "bad_alloc", "memory limit", "resource temporarily unavailable"),
 )
-"""RocksDB gives the cause of an error only as text."""
+"""Texts of storage errors that leave the files intact. RocksDB reports causes only as text."""
 
 
 class StoreNotAvailable(StreamsError):
-    """The store cannot be queried here now. `owner` is the URL of the instance to ask, if known."""
+    """This instance cannot serve the query at present.
+
+    `owner` is the URL of the instance that has the key's task, if that is known.
+    """
 
     def __init__(self, message: str, owner: str | None = None) -> None:
         super().__init__(message, owner)
@@ -57,7 +60,7 @@ class StorageError(StreamsError):
         return not any(text in str(self).lower() for text in _NO_DAMAGE)
 
     def without_damage(self) -> StreamsError:
-        """The error that stops the application when the files are intact."""
+        """Return the error, with advice, that stops the application when the files are intact."""
         return StreamsError(
             f"{str(self).rstrip('.')}. The local state is left as it is. Free disk space or "
             "memory, raise the limit on open files (ulimit -n) or correct the directory's "
@@ -66,11 +69,11 @@ class StorageError(StreamsError):
 
 
 class RollbackNeeded(StreamsError):
-    """The tasks must go back to their last commit."""
+    """The tasks must discard their uncommitted work, and resume from their last commit."""
 
 
 def root_cause(error: BaseException) -> BaseException:
-    """The broker's error behind a failed delivery or admin call."""
+    """Return the underlying error of a failed delivery or admin call, or else `error` itself."""
     if isinstance(error, AdminError):
         return root_cause(next(iter(error.failures.values())))
     if isinstance(error, DeliveryFailed) and error.__cause__ is not None:
@@ -79,7 +82,7 @@ def root_cause(error: BaseException) -> BaseException:
 
 
 def is_recoverable(error: BaseException) -> bool:
-    """Whether going back to the last commit, with a new producer, can get past the error."""
+    """Whether a rollback to the last commit, with a new producer, can overcome the error."""
     error = root_cause(error)
     if isinstance(error, KafkaError):
         return error.code.retriable or error.code in _ABORTED
@@ -89,7 +92,7 @@ def is_recoverable(error: BaseException) -> bool:
 
 
 def cannot_start(error: Exception) -> StreamsError:
-    """A client's error during the start, with what to do about it."""
+    """Wrap a client error that prevented the start, adding advice where there is any."""
     cause, advice = root_cause(error), ""
     if isinstance(cause, AuthenticationFailed):
         advice = " Check security.protocol and the ssl.* and sasl.* settings."
@@ -99,9 +102,10 @@ def cannot_start(error: Exception) -> StreamsError:
 
 
 def cause_traceback(error: BaseException) -> str:
-    """The traceback worth showing with a `StreamsError`: that of the user's code, or of a bug.
+    """Return the traceback to show with a `StreamsError`: that of the user's code, or of a bug.
 
-    It is empty if the message says it all. Errors of worker processes carry theirs as a note.
+    The result is empty if the message is enough. An error from a worker process carries its
+    traceback as a note.
     """
     cause = error.__cause__
     if cause is None:

@@ -1,7 +1,8 @@
-"""Global stores: every process reads all partitions of their topics.
+"""Keeps the global stores up to date. Every process reads all partitions of their topics.
 
-Offsets order a key's rows only within a partition. After a topic has grown, a key can have rows in
-two, so a table remembers where each row came from, and across partitions the later timestamp wins.
+Offsets order a key's rows only within one partition. After a topic has gained partitions, a key can
+have rows in two of them. So a global table records each row's *origin*, its partition and
+timestamp, in a second store. Between rows from different partitions, the later timestamp wins.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from barnabas.streams.topology.engine.executor import GlobalExecutor
 from barnabas.streams.topology.graph import SourceNode
 
 _ORIGIN: Final = Struct(">iq")
-"""The partition and the timestamp of a key's current row."""
+"""The format of an origin: the partition and the timestamp of a key's current row."""
 
 
 class GlobalState:
-    """Tasks wait until it is `loaded`."""
+    """The global stores of one process. Tasks do not start to run until `loaded` is True."""
 
     def __init__(self, context: TaskContext, cluster: Cluster, reader: PartitionReader) -> None:
         self._context = replace(context, changelogs=reader)
@@ -49,6 +50,11 @@ class GlobalState:
             self.executor.update(rows, self._context.clock.wall_ms())
 
     def _not_superseded(self, batch: Batch) -> InputBatch:
+        """Return the batch without rows that are older than their key's row from another partition.
+
+        At equal timestamps, the stored row stays if it is in the partition where murmur2 puts its
+        key.
+        """
         origins, count = self._origins[batch.topic], self._partitions[batch.topic]
         kept, changes = [], dict[bytes, bytes | None]()
         rows = zip(batch.keys, batch.values, batch.timestamps, strict=True)
@@ -64,7 +70,8 @@ class GlobalState:
                 changes[key] = None if forget else _ORIGIN.pack(batch.partition, time)
             kept.append(index)
         origins.write(changes)
-        origins.commit(Checkpoint("", {0: 0}, 0))  # Before the table: a replay picks the same rows.
+        # Commit the origins before the table, so that a replay after a crash picks the same rows.
+        origins.commit(Checkpoint("", {0: 0}, 0))
         columns: tuple[Sequence[Any], ...] = (
             batch.offsets,
             batch.timestamps,
@@ -77,7 +84,7 @@ class GlobalState:
         )
 
     async def start(self, topics: Topics) -> None:
-        """Open the stores if they are not open, and read on from their checkpoints."""
+        """Open the stores if necessary, and resume reading their topics from their checkpoints."""
         context = self._context
         subs = context.plan.global_subtopologies.values()
         if not subs:
@@ -114,11 +121,11 @@ class GlobalState:
         )
 
     def fits(self, topics: Topics) -> bool:
-        """Whether it reads all partitions that its topics have."""
+        """Whether the partitions being read are still all that the global topics have."""
         return all(topics.layout.partitions[t] == n for t, n in self._partitions.items())
 
     async def update(self) -> bool:
-        """Apply some of what has arrived. Returns whether there was any."""
+        """Apply some of the fetched records to the stores. Return whether there were any."""
         if self.executor is None:
             return False
         self._context.changelogs.poll()
@@ -133,7 +140,7 @@ class GlobalState:
         return busy
 
     def stop(self) -> None:
-        """Stop reading; the stores stay open."""
+        """Stop reading, and discard uncommitted writes. The stores stay open."""
         executor, self.executor = self.executor, None
         if executor is not None:
             self.loaded = False

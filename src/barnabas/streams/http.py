@@ -1,4 +1,4 @@
-"""The optional HTTP endpoint of a process: store queries as JSON, metrics, and health. Read-only."""
+"""The optional, read-only HTTP endpoint of a process: store queries, metrics and health."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _log = logging.getLogger("barnabas.streams")
 
 
 class Queried(Protocol):
-    """The process behind an endpoint."""
+    """What the HTTP endpoint needs from the process that it serves."""
 
     state: State
 
@@ -52,7 +52,7 @@ class Queried(Protocol):
 
 
 class Reply(NamedTuple):
-    """A response. A `body` that is text goes out as it is, anything else as JSON."""
+    """An HTTP response. A `body` that is a string is sent as it is, and anything else as JSON."""
 
     status: int
     body: object
@@ -60,7 +60,7 @@ class Reply(NamedTuple):
 
 
 def plain(value: Any) -> Any:
-    """A key or value as JSON can hold it. Bytes become `{"base64": ...}`."""
+    """Convert a key or value to types that JSON supports. Bytes become `{"base64": ...}`."""
     if isinstance(value, float) and not math.isfinite(value):
         return str(value)
     if value is None or isinstance(value, str | int | float):
@@ -81,14 +81,17 @@ def plain(value: Any) -> Any:
 
 
 class Routes:
-    """Turns a request's target into a reply."""
+    """Maps the path and query string of a request to a `Reply`."""
 
     def __init__(self, process: Queried, plan: TopologyPlan) -> None:
         self._process = process
         self._plan = plan
 
     def get(self, target: str) -> Reply:
-        """A key of another instance is redirected there, once."""
+        """Serve a GET request.
+
+        A lookup of a key that another instance has is redirected to that instance, at most once.
+        """
         path, _, query = target.partition("?")
         options = dict(parse_qsl(query))
         try:
@@ -159,7 +162,11 @@ def _limit(options: Mapping[str, str]) -> int:
 
 
 def _key(store: ReadOnlyStore, text: str, form: str | None) -> Any:
-    """The first reading of the text that the store's key serde accepts."""
+    """Convert the text from a URL to a key of the store.
+
+    `form` says how to parse the text: as "text", "bytes" or "json". Without it, the first of these
+    that the store's key serde accepts is used.
+    """
     readings: dict[str, Any] = {"text": str, "bytes": str.encode, "json": json.loads}
     if form is not None and form not in readings:
         raise ValueError(f"key must be one of {', '.join(readings)}.")
@@ -168,7 +175,8 @@ def _key(store: ReadOnlyStore, text: str, form: str | None) -> Any:
             key = readings[name](text)
             store.locate(key)
         except StoreNotAvailable:
-            return key  # The lookup may still find it here.
+            # The serde raised no error. The key's owner is unknown, but the key may be local.
+            return key
         except Exception as error:
             problem = error
         else:
@@ -204,7 +212,7 @@ class _Handler(Handler):
 
 class _Server(ThreadServer):
     def __init__(self, host: str, port: int, routes: Routes, config: StreamsConfig) -> None:
-        """Raises `OSError`; `ValueError` for logins or a key store that cannot be used."""
+        """Raises `OSError`, or `ValueError` if the logins or the key store cannot be used."""
         self.logins = load_logins(config.http_auth_file) if config.http_auth_file else None
         self.tls: TlsSettings | None = None
         if location := config.http_ssl_keystore_location:
@@ -213,24 +221,31 @@ class _Server(ThreadServer):
             self._context = server_context(self.tls, "none")
         self.routes = routes
         self.host_name = host if is_loopback(host) else None
-        """The advertised host. None beyond loopback, where any Host header is accepted."""
+        """The name that a request's Host header may have, besides the loopback names.
+
+        It is None if the server listens beyond loopback. Any Host header is then accepted.
+        """
         super().__init__(host, port, _Handler, _log.name)
 
     def secured(self, connection: socket.socket) -> socket.socket:
         if self.tls is None:
             return connection
-        with suppress(SecurityConfigError):  # a renewal that is half written
+        # Keep the old certificate if a renewed key store is only partly written.
+        with suppress(SecurityConfigError):
             self._context = server_context(self.tls, "none")
         return self._context.wrap_socket(connection, True, do_handshake_on_connect=False)
 
 
 class HttpEndpoint:
-    """Serves from threads of its own. Process number `index` adds it to the configured ports."""
+    """The HTTP server of one process, which runs in its own threads.
+
+    Each worker process adds its `index` to the configured ports, so that all can listen.
+    """
 
     def __init__(
         self, process: Queried, plan: TopologyPlan, config: StreamsConfig, index: int
     ) -> None:
-        """Raises `StreamsError`."""
+        """Start to listen. Raises `StreamsError` if the address or the settings cannot be used."""
         host, port = split_address("http.listener", config.http_listener or "")
         port = port and port + index
         try:

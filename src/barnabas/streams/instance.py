@@ -1,4 +1,33 @@
-"""A worker on this machine: its ports, state directory and HTTP endpoint, on one event loop."""
+"""Runs one `Worker` on a real machine, and derives the application's `State` from it.
+
+`Instance` opens the ports, the state directory and the HTTP endpoint, and runs the worker as one
+asyncio task. These events change `Instance.state`:
+
+| From                  Event                                                   To
+| --------------------  ------------------------------------------------------  ----------------
+| CREATED               The topics are checked, and the worker begins to join   REBALANCING
+| REBALANCING           The rebalance is over, and all active tasks and global  RUNNING
+|                       stores are restored
+| RUNNING               A rebalance begins, or the tasks roll back              REBALANCING
+| REBALANCING, RUNNING  A broker keeps refusing logins                          LOGIN_FAILED
+| LOGIN_FAILED          Logins work again                                       one of those two
+| any of the above      `stop` is called                                        PENDING_SHUTDOWN
+| any of the above      The worker ends without an error                        NOT_RUNNING
+| any of the above      The worker fails, during the start or later             ERROR
+
+With `stop.when.drained` the worker ends by itself, so PENDING_SHUTDOWN is skipped. In
+PENDING_SHUTDOWN the worker makes a last commit. If that takes longer than the timeout of `stop`,
+the worker is cancelled, and the uncommitted records are processed again later.
+
+Invariants:
+
+- NOT_RUNNING and ERROR are final. An instance runs once, and does not restart after a failure.
+- The state changes only on the event loop, so the state listener sees the changes in order.
+- Other threads reach the worker's tasks and stores only through `_call`, which runs on the event
+  loop. They therefore need no locks.
+- When the worker ends, both `started` and `finished` are done, so no caller waits for ever. By then
+  the stores and the state directory have been released.
+"""
 
 from __future__ import annotations
 
@@ -40,19 +69,19 @@ _log = logging.getLogger("barnabas.streams")
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """What each process of a `KafkaStreams` is started with."""
+    """The plan, settings and listeners with which each process of a `KafkaStreams` starts."""
 
     plan: TopologyPlan
     settings: Settings
     instance_id: str
     persistent: bool
-    """Whether stores that do not say otherwise are in RocksDB."""
+    """Whether a store uses RocksDB if its definition does not choose."""
     state_listener: Callable[[State], object] | None = None
     restore_listener: Callable[[RestoreProgress], object] | None = None
 
     @property
     def state_root(self) -> str:
-        """The directory of its local state."""
+        """The directory that holds the application's local state."""
         return os.path.join(self.settings.streams.state_dir, self.plan.application_id)
 
 
@@ -62,7 +91,10 @@ def _store_choices(plan: TopologyPlan) -> list[bool | None]:
 
 
 def persistent_by_default(plan: TopologyPlan, default_dsl_store: str | None) -> bool:
-    """RocksDB if it is installed. Raises `StreamsError` if it is asked for and is not."""
+    """Whether stores use RocksDB by default: yes if it is installed, unless `in_memory` is set.
+
+    Raises `StreamsError` if a store or the setting requires RocksDB and it is not installed.
+    """
     if find_spec("rocksdict") is not None:
         return default_dsl_store != "in_memory"
     choices = _store_choices(plan)
@@ -88,7 +120,10 @@ def _engine(application: Application) -> StorageEngine | None:
 
 
 async def check(application: Application) -> Verdict:
-    """The verdict that a start would get. Raises `StreamsError`."""
+    """Return the refusals and warnings that a start would get, without changing anything.
+
+    Raises `StreamsError` if the cluster cannot be reached.
+    """
     settings = application.settings
     async with AsyncExitStack() as stack:
         ports = open_ports(asyncio.get_running_loop(), threads=2)
@@ -105,7 +140,10 @@ async def check(application: Application) -> Verdict:
 
 
 class Instance:
-    """Starts on `loop` when it is made. Its methods may be called from any thread."""
+    """One worker, which starts on `loop` as soon as this object is created.
+
+    The public methods may be called from any thread.
+    """
 
     def __init__(
         self, application: Application, loop: asyncio.AbstractEventLoop, index: int = 0
@@ -118,7 +156,8 @@ class Instance:
         self._paused = False
         self.state = State.CREATED
         self.started: Future[None] = Future()
-        """Done when the topics are checked and the group is being joined, or when that fails."""
+        """Completes when the topics are checked and the worker begins to join, or when that fails.
+        """
         self.finished: Future[None] = Future()
         loop.call_soon_threadsafe(self._launch)
 
@@ -127,6 +166,7 @@ class Instance:
         self._task.add_done_callback(self._ended)
 
     async def _live(self) -> None:
+        """Open the worker's resources, run it until it ends, and release them."""
         application = self._application
         async with AsyncExitStack() as stack:
             ports = open_ports(self._loop, threads=2)
@@ -167,6 +207,7 @@ class Instance:
         return endpoint.url
 
     def _turned(self) -> None:
+        """Update `state` from the worker's flags. The worker calls this after each iteration."""
         if (worker := self._worker) is not None and not worker.stopping:
             state = State.RUNNING if worker.running else State.REBALANCING
             self._enter(State.LOGIN_FAILED if worker.login_refused else state)
@@ -198,14 +239,17 @@ class Instance:
 
     @property
     def on_loop(self) -> bool:
-        """Whether the caller runs on the worker's loop, and so must not wait for it."""
+        """Whether the caller runs on the worker's event loop, and so must not block."""
         try:
             return asyncio.get_running_loop() is self._loop
         except RuntimeError:
             return False
 
     def stop(self, timeout: float) -> None:
-        """Ask for a last commit and the end; after `timeout` seconds it ends without the commit."""
+        """Request a last commit and a shutdown, and return without waiting.
+
+        After `timeout` seconds the worker is cancelled without the commit.
+        """
 
         def give_up() -> None:
             if self._worker is not None and self._task is not None:
@@ -229,24 +273,31 @@ class Instance:
             self._loop.call_soon_threadsafe(stop)
 
     def pause(self, paused: bool) -> None:
-        """Stop or go on processing; restores, commits and queries go on."""
+        """Pause or resume processing. Restores, commits and queries continue during a pause."""
         self._paused = paused
         if (worker := self._worker) is not None:
             worker.paused = paused
 
     def status(self, timeout: float | None = None) -> list[ProcessStatus]:
-        """Nothing while the worker does not run, or is blocked for `timeout` seconds."""
+        """Return the worker's status as a list of one.
+
+        The list is empty if the worker is not running, or does not respond within `timeout`
+        seconds.
+        """
         try:
             return [self._call(lambda worker: process_status(worker, self.state), timeout)]
         except StoreNotAvailable:
             return []
 
     def query(self, query: Query) -> list[Answer]:
-        """Raises `StoreNotAvailable`."""
+        """Run a query on the worker, and return its result as a list of one.
+
+        Raises `StoreNotAvailable`.
+        """
         return [self._call(lambda worker: answer(worker, query))]
 
     def _call(self, function: Callable[[Worker], T], timeout: float | None = None) -> T:
-        """Run `function` on the worker's loop."""
+        """Run `function` on the worker's event loop, and wait for its result."""
         result: Future[T] = Future()
 
         def call() -> None:

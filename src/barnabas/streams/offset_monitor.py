@@ -1,7 +1,10 @@
-"""Polls the application's committed offsets and the ends of its inputs.
+"""Polls the application's committed offsets, and the end offsets of its inputs.
 
-From these it gives running tasks their watermarks, tells standby tasks how far their
-windows may expire, and finds out when the input is drained.
+Each poll gives a *reading* (`CommitSnapshot`). The readings serve three purposes:
+
+- `watermarks.py` computes from them the watermarks that running tasks get from other tasks.
+- Standby tasks learn from the committed times which of their windows may expire.
+- With `stop.when.drained`, they show when all input has been processed.
 """
 
 from __future__ import annotations
@@ -25,9 +28,9 @@ from barnabas.wire.partitions import TopicPartition
 POLL_MS: Final = 250
 _STANDBY_POLL_MS: Final = 10_000
 _TREND_MS: Final = 5_000
-"""See `Readings.old`."""
+"""The minimum age of `Readings.old`, the reading that shows how fast times advance."""
 _SKEW_MS: Final = 10_000
-"""Inputs that are this far apart in event time, for this long, get a warning."""
+"""A warning is logged when inputs are this far apart in event time, and stay so for this long."""
 _REPEAT_MS: Final = 600_000
 _log = logging.getLogger("barnabas.streams")
 
@@ -43,7 +46,10 @@ class _Warning(NamedTuple):
 
 
 def _delays(flow: Dataflow, survey: Survey) -> Iterator[tuple[object, _Warning]]:
-    """What results wait for, or have stopped waiting for. The first item identifies the cause."""
+    """Yield a warning for each input that delays results, or that results no longer wait for.
+
+    Each warning is paired with a key that identifies its cause from one poll to the next.
+    """
     timing = flow.timing
     for source in (s for s in timing.sources if s.writer and timing.sub_of[s].id in timing.timed):
         skew = survey.skew(source) if timing.sorts(source) else None
@@ -83,7 +89,11 @@ def _text(name: TopicPartition) -> str:
 
 
 class OffsetMonitor:
-    """`poll` makes no request unless a task of this process needs the result."""
+    """Takes the readings for one process, and passes the results to its tasks.
+
+    `poll` sends no request unless a task of this process needs the result, or `stop.when.drained`
+    is set.
+    """
 
     def __init__(
         self, context: TaskContext, cluster: Cluster, admin: Admin, tasks: TaskManager
@@ -97,15 +107,16 @@ class OffsetMonitor:
         self._tasks = tasks
         self._flow: Dataflow | None = None
         self._history: deque[_Past] = deque()
-        """Recent commits, with the time after they were read."""
+        """The recent readings, oldest first, each with the time just after its commits were read.
+        """
         self._standby_ms = self._clock.monotonic_ms()
         self._due_ms: dict[object, int] = {}
-        """When to warn of each condition that lasts."""
+        """For each cause of delay that persists, the time of its next warning."""
         self.drained = False
-        """With `stop.when.drained`: all input is processed and committed, by any instance."""
+        """With `stop.when.drained`: whether the instances together have committed all input."""
 
     async def poll(self) -> None:
-        """Look once. Raises the client's errors."""
+        """Take one reading if any task needs it. Raises the client's errors."""
         flow = self._tasks.dataflow
         if flow is None:
             return
@@ -142,6 +153,7 @@ class OffsetMonitor:
         return CommitSnapshot({name: at.offset for name, at in found.items()}, times)
 
     async def _report(self, flow: Dataflow, commits: CommitSnapshot, waiting: list[Task]) -> None:
+        """Add the end offsets to a reading, give `waiting` their watermarks, and warn of delays."""
         now, wall_ms, history = self._clock.monotonic_ms(), self._clock.wall_ms(), self._history
         reading = replace(commits, ends=await self._ends(flow), wall_ms=wall_ms)
         history.append(_Past(now, reading))
@@ -184,13 +196,17 @@ class OffsetMonitor:
         found = dict(await list_offsets(self._cluster, dict.fromkeys(flow.task_of, LATEST)))
         tables = [s for s in flow.timing.sources if s in flow.timing.tables and s.writer is None]
         if tables and self._context.settings.main.consumer.fetching().read_committed:
-            # Another program's open transaction in a table must not stop the stream.
+            # For tables, use the last stable offset. Otherwise another program's open transaction
+            # in a table would stop the stream that looks it up.
             wanted = {name: LATEST for source in tables for name in flow.partitions[source]}
             found |= await list_offsets(self._cluster, wanted, read_committed=True)
         return {name: at.offset for name, at in found.items()}
 
     async def _has_grown(self, flow: Dataflow, ends: Mapping[TopicPartition, int]) -> bool:
-        """Whether an input has partitions that no task reads yet. Time waits for their tasks."""
+        """Whether an input has new partitions that no task reads yet.
+
+        The caller then passes on no watermarks, until those partitions have tasks.
+        """
         names = sorted({topic for topic, _ in ends if flow.source_of[topic].writer is None})
         if not names:
             return False

@@ -11,7 +11,7 @@ from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
 
 def overview(plan: TopologyPlan, statuses: list[ProcessStatus]) -> dict[str, Any]:
-    """The body of `/topology`."""
+    """Return the response body of `GET /topology`."""
     return {
         "application_id": plan.application_id,
         "states": [status.state.name for status in statuses],

@@ -1,10 +1,19 @@
-"""Verifies that each key is in one partition, wherever state or a query relies on that.
+"""Verifies that each key is in one partition only, wherever state or a query relies on that.
 
-A task sees only its own partition, so a key in two partitions is counted in halves and misses its
-join partners. Producers may use any hash, as long as they agree. Every key is compared with murmur2,
-the hash of repartition topics. Keys that lie elsewhere are looked for in samples of the other
-partitions and of the changelogs, before the commit that would make their state last. If no hash
-fits all keys, the exceptions are also looked for in the whole changelogs, a part at each commit.
+A task sees only its own partition. If a key is *split* over two partitions, each task counts part
+of its records, and joins miss their partners. Producers may use any hash, as long as all use the
+same.
+
+The check has three levels, each more expensive than the one before:
+
+1. Every input key is hashed with murmur2, the hash of repartition topics. A key that is not in its
+   murmur2 partition is a *stray*. If there are none, nothing else needs to be done.
+2. Strays are searched for in samples of the other partitions and of the changelogs. This happens
+   before a commit, which would make their state permanent.
+3. If no known hash fits all keys, those that do not fit the most common hash are *outliers*. A
+   *sweep* searches the whole changelogs for them, one part at a time, before commits.
+
+The same observations show which hash an interactive query must use to locate a key.
 """
 
 from __future__ import annotations
@@ -37,7 +46,7 @@ HASHES: Final[dict[str, Callable[[bytes], int]]] = {
     MURMUR2: lambda key: murmur2(key) & 0x7FFFFFFF,
     "crc32": zlib.crc32,
 }
-"""Java's default and librdkafka's."""
+"""The known partitioning hashes: murmur2 is Java's default, and CRC32 is librdkafka's."""
 SAMPLE_RECORDS: Final = 50_000
 _MAX_PLACED: Final = 20_000
 _CONCLUSIVE_KEYS: Final = 32
@@ -49,13 +58,16 @@ Keys: TypeAlias = dict[TopicPartition, set[bytes]]
 
 
 def window_bytes(spec: StoreSpec) -> int:
-    """How much a changelog's key adds to the bytes that decide its partition."""
+    """Return the length of the window suffix on the keys of a store's changelog.
+
+    The bytes before the suffix are the record's key, which decides the partition.
+    """
     own = spec.key.suffix_bytes if isinstance(spec.key, WindowedSerde) else 0
     return own + {"window": 12, "session": 16}.get(spec.kind, 0)
 
 
 def fitting_hashes(keys: Keys, count: int, among: Collection[str] = HASHES) -> list[str]:
-    """The hashes that give all these keys the partitions that they are in."""
+    """Return the hashes that map all these keys to the partitions in which they were found."""
     return [
         name
         for name in among
@@ -73,7 +85,10 @@ async def sample_keys(
     suffixes: Mapping[str, int],
     records: int = SAMPLE_RECORDS,
 ) -> Keys:
-    """Keys from both ends of each range, without the last `suffixes` bytes."""
+    """Read about `records` records from the start and end of the ranges, and return their keys.
+
+    `suffixes` gives, for each topic, the number of bytes to cut from the end of its keys.
+    """
     keys: Keys = {name: set() for name in ranges}
     share = max(records // max(2 * len(ranges), 1), 16)
 
@@ -91,35 +106,42 @@ async def sample_keys(
 
 @dataclass(eq=False, slots=True)
 class _Group:
-    """Topics whose records meet in the same state. Each maps to the length of its window suffix."""
+    """Topics whose records reach the same stores, and so must partition their keys alike.
+
+    `inputs` and `changelogs` map each topic to the length of the window suffix on its keys.
+    """
 
     tasks: int
     inputs: dict[str, int]
     changelogs: dict[str, int]
     anchor: str | None
-    """A repartition topic among them. It leaves no choice of the hash."""
+    """A repartition topic that feeds the same stores. If there is one, the hash must be murmur2."""
     filtered: set[str] = field(default_factory=set)
     """The inputs whose records a step may drop before they reach the state."""
     hashes: list[str] = field(default_factory=lambda: list(HASHES))
     strays: Keys = field(default_factory=dict)
-    """Keys that do not fit murmur2, and were not looked for yet."""
+    """The keys that do not fit murmur2, and have not yet been searched for in other partitions."""
     placed: dict[int, set[bytes]] = field(default_factory=dict)
-    """By partition: keys that fit murmur2, and need not be hashed again."""
+    """For each partition, keys that are known to fit murmur2 and need not be hashed again."""
     unverified: bool = False
     due_ms: int = 0
     pause_ms: int = 1_000
     outliers: dict[bytes, TopicPartition] = field(default_factory=dict)
-    """Keys that do not fit the hash which places most keys."""
+    """The keys that do not fit the most common hash, each with the partition where it was seen."""
     fits: Counter[str] = field(default_factory=Counter)
-    """How many keys each hash has placed rightly."""
+    """For each hash, the number of keys that it maps to their actual partition."""
     swept: dict[TopicPartition, int] = field(default_factory=dict)
     swept_for: int = 0
-    """How far the changelogs are searched, and for how many of the outliers."""
+    """The number of outliers when the current sweep began. `swept` has the offsets it has reached.
+    """
     sweep_ms: int = 0
 
 
 def _meeting_sources(sub: SubTopology) -> list[tuple[set[SourceNode], set[str]]]:
-    """Sources with the stores that they share. A processor's state need not be by key."""
+    """Group the sources that feed common stores, and return each group with its stores.
+
+    Users' processors are left out, because their state need not be organised by the record's key.
+    """
     groups: list[tuple[set[SourceNode], set[str]]] = []
     for store in sub.stores:
         users = [n for n in sub.nodes if isinstance(n, ProcessorNode) and store in n.stores]
@@ -133,7 +155,7 @@ def _meeting_sources(sub: SubTopology) -> list[tuple[set[SourceNode], set[str]]]
 
 
 def _reaches_state(node: Node) -> bool:
-    """Whether every record of the node certainly does."""
+    """Whether every record of the node is certain to reach a store, with no filter in between."""
     steps = (n for n in node.children if isinstance(n, ProcessorNode) and not n.is_user_processor)
     return any(
         n.stores or (not n.meaning.role.startswith(("filter", "flat_map")) and _reaches_state(n))
@@ -142,7 +164,7 @@ def _reaches_state(node: Node) -> bool:
 
 
 class Placement:
-    """What one process knows of where keys are."""
+    """Tracks how the keys that this process has seen are partitioned, and detects split keys."""
 
     def __init__(self, access: MetadataAccess, plan: TopologyPlan) -> None:
         self._access = access
@@ -154,7 +176,7 @@ class Placement:
         self._concluded: set[str] = set()
 
     def use(self, layout: Layout) -> None:
-        """Take the layout of an assignment."""
+        """Adopt the topic layout of an assignment. Unchanged groups keep their findings."""
         if layout == self._layout:
             return
         self._layout, before, self._of_input = layout, self._of_input, {}
@@ -175,7 +197,8 @@ class Placement:
             for topic in filter(source.matches, layout.source_topics[sub.id]):
                 if by_murmur2(node) and layout.partitions[topic] == group.tasks:
                     group.anchor = topic
-                elif node.writer is None or by_murmur2(node):  # A partitioner may broadcast.
+                elif node.writer is None or by_murmur2(node):
+                    # Skip a repartition topic with a custom partitioner, which may broadcast a key.
                     group.filtered |= set() if _reaches_state(node) else {topic}
                     group.inputs[topic] = (
                         node.key.suffix_bytes if isinstance(node.key, WindowedSerde) else 0
@@ -189,7 +212,7 @@ class Placement:
         return group
 
     def look_at(self, batch: InputBatch) -> None:
-        """Check a batch of any input."""
+        """Check the keys of an input batch, and note any strays and outliers for `verify`."""
         if (group := self._of_input.get(batch.topic)) is None:
             return
         keys, name = set(filter(None, batch.keys)), (batch.topic, batch.partition)
@@ -216,7 +239,11 @@ class Placement:
                 group.outliers |= dict.fromkeys(off[max(HASHES, key=group.fits.__getitem__)], name)
 
     async def verify(self, manifest: Manifest, *, last: bool) -> bool:
-        """Before a commit. False if an input has grown. Raises `TopologyError` for a split key."""
+        """Search for the noted strays and outliers, if a search is due. Call this before a commit.
+
+        `last` marks the final commit, before which a search is always due. Returns False if an
+        input has gained partitions. Raises `TopologyError` if a key is split.
+        """
         cluster = self._access.cluster
         for group in dict.fromkeys(self._of_input.values()):
             if group.unverified:
@@ -240,7 +267,7 @@ class Placement:
         return True
 
     async def _sweep(self, group: _Group) -> bool:
-        """Search the next part of the changelogs for the outliers. True if nothing is left."""
+        """Search the next part of the changelogs for the outliers. Return True when finished."""
         logs, swept = await self._readable(group.changelogs), group.swept
         if not swept:
             group.swept_for = len(group.outliers)
@@ -265,7 +292,10 @@ class Placement:
         return group.swept_for == len(group.outliers)
 
     async def _readable(self, topics: Collection[str]) -> dict[TopicPartition, range]:
-        """Up to the first open transaction, which may be this process's own."""
+        """Return the offsets that can be read without waiting, for each partition of the topics.
+
+        Each range ends at the first open transaction, which may be this process's own.
+        """
         cluster = self._access.cluster
         names = [(topic, n) for topic in topics for n in (await cluster.topic(topic)).partitions]
         starts = await list_offsets(cluster, dict.fromkeys(names, EARLIEST))
@@ -273,7 +303,11 @@ class Placement:
         return {name: range(starts[name].offset, ends[name].offset) for name in names}
 
     async def _search(self, group: _Group, manifest: Manifest) -> bool:
-        """False if a key is split, but only a later changelog can show whether that matters."""
+        """Search samples of the inputs and changelogs for the strays. Raise if a key is split.
+
+        Returns False if a key is split only between inputs that are filtered before the state. The
+        changelog will show later whether such a key reaches the state.
+        """
         suffixes = group.inputs | group.changelogs
         for name, keys in group.strays.items():
             harmless = _CONCLUSIVE_KEYS if name[0] in group.filtered else 0
@@ -308,7 +342,10 @@ class Placement:
         )
 
     async def sample_stores(self) -> bool:
-        """Learn from the changelogs where queries find a key. Returns whether more can be learned."""
+        """Sample the changelogs to learn which hash partitions each store's keys, for queries.
+
+        Returns True if some store has too few keys for a conclusion, so that another call may help.
+        """
         open_question = False
         for sub in self._plan.subtopologies.values():
             tasks = self._layout.tasks[sub.id]
@@ -331,6 +368,6 @@ class Placement:
         return open_question
 
     def hashes(self, store: str) -> list[str]:
-        """The hashes that fit all keys of the store that were seen, the likeliest first."""
+        """Return the hashes that fit all the store's keys seen so far, the most likely first."""
         group = self._of_store.get(store)
         return [h for h in self._sampled.get(store, HASHES) if group is None or h in group.hashes]

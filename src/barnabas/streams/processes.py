@@ -1,7 +1,10 @@
-"""`processes=N`: forks N workers, since a topology's lambdas cannot be pickled, and supervises them.
+"""Implements `processes=N`: forks N worker processes, and supervises them.
 
-Each child is a member of the group with a slot of its own in the state directory. The parent holds
-no tasks. When one child ends all are stopped, and a child whose parent has died stops by itself.
+The workers are forked, and not spawned, because a topology's lambdas cannot be pickled. Each child
+runs an `Instance`. It is a member of the group, and has its own subdirectory (*slot*) in the state
+directory. The parent has no tasks, and calls the children's methods through pipes.
+
+When one child ends, the parent stops all the others. A child whose parent has died stops by itself.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from barnabas.streams.topology.errors import StreamsError
 POLL_S: Final = 0.1
 STOP_S: Final = 30.0
 CLOSE_S: Final = 15.0
-"""What a child gets after its last commit to disconnect, before it is killed."""
+"""How long a child may take to disconnect after its last commit, before it is killed."""
 
 
 class _Report(NamedTuple):
@@ -41,7 +44,7 @@ class _Report(NamedTuple):
 
 
 def _portable(error: BaseException) -> BaseException:
-    """The error as it can cross a pipe, with its tracebacks as a note."""
+    """Return a copy of the error that can be pickled, with its traceback attached as a note."""
     if isinstance(error, StreamsError):
         text = cause_traceback(error)
     else:
@@ -61,11 +64,12 @@ def _report(instance: Instance) -> _Report:
 def _serve(
     application: Application, index: int, pipe: Connection, inherited: Sequence[Connection]
 ) -> None:
-    """The main thread of a child: answers the parent until it hangs up."""
+    """Run a child's main thread: serve the parent's calls until the pipe closes, then stop."""
     for other in inherited:
         other.close()
     signal.set_wakeup_fd(-1)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to the parent too
+    # Ctrl-C also reaches the parent, which then stops the children.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     thread = LoopThread("barnabas-streams")
     instance = Instance(application, thread.loop, index)
     signal.signal(signal.SIGTERM, lambda *_: instance.stop(STOP_S))
@@ -127,7 +131,10 @@ class _Child:
 
 
 class ProcessGroup:
-    """Has the methods of `Instance`, for all children together."""
+    """Runs and supervises the child processes. It has the same interface as `Instance`.
+
+    It is RUNNING only while all children are, and LOGIN_FAILED while any child is.
+    """
 
     on_loop = False
 
@@ -183,18 +190,18 @@ class ProcessGroup:
         return next((report.error for report in reports if report.error is not None), None)
 
     def stop(self, timeout: float) -> None:
-        """See `Instance`."""
+        """Request that all children stop. Each has `timeout` seconds for its last commit."""
         self._timeout = timeout
         self._wake.set()
 
     def pause(self, paused: bool) -> None:
-        """See `Instance`."""
+        """Pause or resume processing in all children."""
         for child in self._children:
             with suppress(StoreNotAvailable):
                 child.call("pause", paused)
 
     def status(self, timeout: float | None = None) -> list[ProcessStatus]:
-        """See `Instance`."""
+        """Return the status of each child that is running and responds within `timeout` seconds."""
         found: list[ProcessStatus] = []
         for child in self._children:
             with suppress(StoreNotAvailable):
@@ -202,5 +209,5 @@ class ProcessGroup:
         return found
 
     def query(self, query: Query) -> list[Answer]:
-        """See `Instance`."""
+        """Run a query in every child, and return all results. Raises `StoreNotAvailable`."""
         return [each for child in self._children for each in child.call("query", query)]

@@ -1,4 +1,4 @@
-"""Shows how far stores are restored: as a bar in a terminal, else as a log line now and then."""
+"""Shows the progress of restores: as a bar in a terminal, and otherwise as periodic log lines."""
 
 from __future__ import annotations
 
@@ -18,14 +18,20 @@ _log = logging.getLogger("barnabas.streams")
 
 
 class RestoreDisplay:
-    """Call `show` regularly with what is being restored, and with nothing at the end."""
+    """The progress display for all restores of an instance.
+
+    Call `show` regularly with the restores in progress, and finally with an empty list.
+    """
 
     def __init__(self) -> None:
         self._bar: Progress | None = None
         self._logged_ms = -LOG_EVERY_MS
 
     def show(self, restoring: Sequence[RestoreProgress]) -> None:
-        """Counts offsets, since the number of records is only known afterwards."""
+        """Update the display, or remove it if nothing is left to restore.
+
+        Progress is counted in offsets, because the number of records is known only afterwards.
+        """
         total = sum(each.end - each.start for each in restoring)
         done = sum(min(each.position, each.end) - each.start for each in restoring)
         if done >= total:

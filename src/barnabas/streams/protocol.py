@@ -1,7 +1,8 @@
-"""What members tell each other in a rebalance: JSON in the user data of the consumer protocol.
+"""The messages of a rebalance, encoded as JSON in the user data of the consumer protocol.
 
-The consumer protocol around it lets Kafka's tools show partitions and lag, and keeps the broker from
-expiring the offsets of subscribed topics. Java instances cannot share the group.
+Wrapping them in the consumer protocol lets Kafka's tools show the group's partitions and lag. It
+also keeps the broker from expiring the offsets of subscribed topics. The format is not Java's, so
+Java instances cannot share the group. `rebalance.py` describes the exchange.
 """
 
 from __future__ import annotations
@@ -26,14 +27,17 @@ class Subscription:
     """A member's metadata in JoinGroup."""
 
     join_id: str
-    """New for each join, and repeated in the assignment. A static member that restarts is handed
-    the assignment of its earlier life, and can tell by this."""
+    """An id that is new for each join, and that the leader repeats in the assignment.
+
+    When a static member restarts, the broker may return the assignment of its previous run. The
+    member detects that by this id.
+    """
     topology: str
     """A hash of the sub-topologies, their sources and their stores."""
     endpoint: str | None
     state: MemberState
     can_wait: bool = True
-    """Whether it understands `Assignment.waits`, which releases without a manifest do not."""
+    """Whether the member understands `Assignment.waits`. Releases up to 0.2.0 do not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +48,10 @@ class Topics:
     ids: Mapping[str, str]
     """The topic id of each changelog, in hex."""
     may_sort: bool = field(default=True, compare=False)
-    """False while the group has a member of release 0.2.0, which could not resume a sorted topic."""
+    """Whether tasks may sort repartition topics by time.
+
+    False while the group has a member of release 0.2.0, which could not resume a sorted topic.
+    """
 
     def inputs(self, task: TaskId) -> list[tuple[str, int]]:
         """The partitions that a task reads."""
@@ -59,16 +66,20 @@ class Topics:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """A member's result of SyncGroup. Without `topics` it keeps the tasks that it has."""
+    """A member's result of SyncGroup.
+
+    With an `error` the member stops. With `waits` it gives up all its tasks. Otherwise, if `topics`
+    is None, it keeps the tasks that it has.
+    """
 
     join_id: str
     error: str | None = None
     topics: Topics | None = None
     tasks: MemberTasks = field(default_factory=MemberTasks)
     endpoints: Mapping[TaskId, str] = field(default_factory=dict)
-    """The URL of the member that runs each task, if it has one."""
+    """For each task, the URL of the member that runs it, if that member has an endpoint."""
     waits: bool = False
-    """Another topology is running: give up all tasks. There are no `topics` then."""
+    """Whether the member must give up all tasks, because the leader runs another topology."""
 
 
 def _names(tasks: Iterable[TaskId]) -> list[str]:
@@ -93,7 +104,7 @@ def _unreadable(what: str, error: Exception) -> StreamsError:
 
 
 def encode_subscription(subscription: Subscription, topics: Iterable[str]) -> bytes:
-    """`topics` are the source topics."""
+    """Encode a member's JoinGroup metadata. `topics` are the application's source topics."""
     state = subscription.state
     content = {
         "join_id": subscription.join_id,
@@ -110,7 +121,7 @@ def encode_subscription(subscription: Subscription, topics: Iterable[str]) -> by
 
 
 def decode_subscription(data: bytes) -> Subscription:
-    """Raises `StreamsError`."""
+    """Decode a member's JoinGroup metadata. Raises `StreamsError` if it cannot be read."""
     try:
         found = _load(consumer.decode_subscription(data).user_data)
         state = MemberState(
@@ -132,7 +143,10 @@ def decode_subscription(data: bytes) -> Subscription:
 
 
 def encode_assignment(assignment: Assignment) -> bytes:
-    """With the input partitions of the active tasks as the consumer's assignment."""
+    """Encode a member's assignment for SyncGroup.
+
+    The consumer protocol's own list of partitions holds the inputs of the active tasks.
+    """
     topics, tasks = assignment.topics, assignment.tasks
     content: dict[str, Any] = {"join_id": assignment.join_id, "error": assignment.error}
     if topics is None:
@@ -159,7 +173,10 @@ def encode_assignment(assignment: Assignment) -> bytes:
 
 
 def decode_assignment(data: bytes) -> Assignment:
-    """Raises `StreamsError`. An empty assignment has no `join_id`."""
+    """Decode a member's assignment. Raises `StreamsError` if it cannot be read.
+
+    Empty data gives an assignment with an empty `join_id`, which matches no join.
+    """
     if not data:
         return Assignment("")
     try:

@@ -1,4 +1,8 @@
-"""Deletes the records of internal topics that no restart needs. The broker never does."""
+"""Deletes the records of internal topics that no restart can need.
+
+The broker's retention is turned off for these topics (see `deployment/topic_configs.py`), so the
+application has to delete them itself.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +20,16 @@ from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.wire.partitions import TopicPartition
 
 _MARKER_MS: Final = 2 * 86_400_000
-"""A match that is this much later than the time searched for may be a marker."""
+"""If a search by time finds a timestamp this much later, the match may be a transaction marker."""
 _MAX_READ: Final = 100_000
 
 
 class Purger:
-    """Goes by what is committed: offsets for repartition topics, event time for windows."""
+    """Deletes processed repartition records, and the changelog records of expired windows.
+
+    It uses only committed offsets and committed event times, so a replay never needs a deleted
+    record.
+    """
 
     def __init__(self, access: MetadataAccess, plan: TopologyPlan) -> None:
         self._access = access
@@ -30,7 +38,7 @@ class Purger:
         self._purged: dict[TopicPartition, int] = {}
 
     async def purge(self, tasks: Iterable[Task]) -> None:
-        """Raises the client's errors."""
+        """Delete the records that these tasks no longer need. Raises the client's errors."""
         offsets: dict[TopicPartition, int] = {}
         times: dict[TopicPartition, int] = {}
         for task in tasks:
@@ -54,8 +62,13 @@ class Purger:
     async def _past_markers(
         self, found: Mapping[TopicPartition, tuple[int, int]]
     ) -> dict[TopicPartition, int]:
-        """Transaction markers carry the wall clock's time, so with old input a search by time ends
-        at the first one. Read on from each offset to the first record of the time."""
+        """Correct the results of a search by time that may have stopped at a transaction marker.
+
+        Markers carry wall-clock time. If the input is old, they are later than all records, so a
+        search by time ends at the first marker. `found` maps each partition to the offset found and
+        the time searched for. This reads on from that offset to the first record of that time or
+        later.
+        """
         cluster, reached = self._access.cluster, {}
         ends = await list_offsets(cluster, dict.fromkeys(found, LATEST), read_committed=True)
         ranges = {name: range(found[name][0], at.offset)[:_MAX_READ] for name, at in ends.items()}
@@ -71,6 +84,7 @@ class Purger:
         return reached
 
     def _oldest_needed(self, task: Task) -> dict[TopicPartition, int]:
+        """Return the earliest timestamp that each windowed changelog of the task must keep."""
         committed, times = TaskTimes.latest(at.metadata for at in task.committed.values()), {}
         for store, log in task.subtopology.changelogs.items():
             if log.name in self._windowed:

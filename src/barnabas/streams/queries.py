@@ -1,4 +1,4 @@
-"""Interactive queries: read the stores of the tasks on this instance, and find the other ones."""
+"""Interactive queries: reads the stores of this instance's tasks, and locates keys on others."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ class KeyLocation(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A call of a store's method on each task of a process. Without a method it only locates."""
+    """A call of a store's method, which a process makes on each of its tasks that has the store.
+
+    If `method` is None, the process only locates the key.
+    """
 
     store: str
     method: str | None
@@ -48,20 +51,20 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The results of one process, by partition."""
+    """One process's response to a `Query`. `results` has the result for each of its partitions."""
 
     results: Mapping[int, Any]
     current: frozenset[int]
     """The partitions whose results are from a running task."""
     locations: Mapping[str, KeyLocation] = field(default_factory=dict)
-    """Where each known hash puts the key."""
+    """For each known hash, the location that it gives the key."""
     hashes: frozenset[str] = frozenset({MURMUR2})
     """The hashes that fit every key that the process has seen."""
     partitions: int = 1
 
 
 def stores_of(plan: TopologyPlan) -> dict[str, tuple[SubTopology, StoreSpec]]:
-    """The stores that can be queried."""
+    """Return the stores that can be queried, by name, each with its sub-topology."""
     return {
         name: (sub, spec)
         for sub in (*plan.subtopologies.values(), *plan.global_subtopologies.values())
@@ -78,7 +81,10 @@ def _result(store: Any, query: Query) -> Any:
 
 
 def answer(worker: Worker, query: Query) -> Answer:
-    """Call on the worker's loop. Raises `StoreNotAvailable`."""
+    """Run a query on a worker's tasks. Call it on the worker's event loop.
+
+    Raises `StoreNotAvailable` if the store is being restored, or the worker is joining its group.
+    """
     sub, spec = stores_of(worker.plan)[query.store]
     if worker.plan.global_subtopologies.get(sub.id) is sub:
         executor = worker.global_state.executor
@@ -119,14 +125,14 @@ def answer(worker: Worker, query: Query) -> Answer:
 
 
 class ReadOnlyStore:
-    """A store across the tasks of one instance. Get one from `KafkaStreams.store`.
+    """A read-only view of a store across the tasks of one instance. See `KafkaStreams.store`.
 
     Results are copies, and include uncommitted updates. A scan covers this instance's tasks, one
-    partition after the other, and pauses processing while it runs. Its `**options` are `limit` and
-    the keywords of the same method of the store's class, such as `reverse`.
+    partition after the other, and pauses processing while it runs. A scan's `**options` are
+    `limit`, and the keywords that the store's own method takes, such as `reverse`.
 
-    A lookup raises `StoreNotAvailable` if the key's task is elsewhere or restoring, and `TypeError`
-    if this kind of store lacks the method.
+    A lookup raises `StoreNotAvailable` if the key's task is on another instance or is restoring. It
+    raises `TypeError` if this kind of store lacks the method.
 
     Example:
         totals = app.store("totals")
@@ -167,10 +173,11 @@ class ReadOnlyStore:
         return results, answers
 
     def locate(self, key: Any) -> KeyLocation:
-        """Return where `key` belongs, by the hash that places the store's keys.
+        """Return the partition and instance of `key`, using the hash that fits the store's keys.
 
         Raises:
-            StoreNotAvailable: The hash is neither murmur2 nor CRC32, and other instances have tasks.
+            StoreNotAvailable: The hash is neither murmur2 nor CRC32, and other instances have
+                tasks.
         """
         return self._location(*self._query(None, (key,), True))
 
@@ -243,17 +250,23 @@ class ReadOnlyStore:
         return list(self._by_key("history", key, *span_ms))
 
     def all(self, **options: Any) -> list[tuple[Any, Any]]:
-        """List all entries. For `options` see the class."""
+        """List all entries. `options` are `limit` and any keywords of the store's own `all`."""
         return self._scan("all", **options)
 
     def range(self, first: Any = None, last: Any = None, **options: Any) -> list[tuple[Any, Any]]:
-        """List the entries from key `first` to `last`, by bytes. For `options` see the class."""
+        """List the entries from key `first` to key `last`, comparing keys as serialized bytes.
+
+        `options` are `limit` and the store's own keywords, such as `reverse`.
+        """
         return self._scan("range", first, last, **options)
 
     def prefix(self, prefix: Any, **options: Any) -> list[tuple[Any, Any]]:
-        """List the entries whose key's bytes begin with `prefix`. For `options` see the class."""
+        """List the entries whose serialized key begins with `prefix`. `options` takes `limit`."""
         return self._scan("prefix", prefix, **options)
 
     def fetch_all(self, *span_ms: int, **options: Any) -> list[tuple[Any, Any]]:
-        """List the windows of all keys that start within `span_ms`. For `options` see the class."""
+        """List the windows of all keys that start within `span_ms`.
+
+        `options` are `limit` and any keywords of the store's own `fetch_all`.
+        """
         return self._scan("fetch_all", *span_ms, **options)

@@ -1,4 +1,4 @@
-"""Reads partitions into one bounded queue each, over connections of its own."""
+"""Fetches partitions into one bounded queue each. Every reader has its own connections."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from barnabas.wire.errors import KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 QUEUE_BYTES: Final = 512 << 10
-"""A partition is not fetched while this much of it waits."""
+"""Fetching of a partition pauses while its queue holds this many bytes."""
 TAKE_BYTES: Final = 1 << 20
 TAKE_RECORDS: Final = 4_096
 
@@ -35,7 +35,10 @@ class _Queue:
 
 
 class PartitionReader:
-    """`wake` is called when a fetch has been answered; call `poll` then."""
+    """Fetches a changing set of partitions, and queues their batches until `take` is called.
+
+    `wake` is called when a fetch response arrives. The owner must then call `poll`.
+    """
 
     def __init__(
         self,
@@ -45,7 +48,8 @@ class PartitionReader:
         wake: Callable[[], None],
     ) -> None:
         self._cluster = Cluster(ports, addresses, settings.client)
-        # Without sessions each response includes the end of every partition, which `lag` needs.
+        # Fetch sessions are off, so that each response includes the end offset of every partition.
+        # `lag` needs those.
         fetching = replace(settings.consumer.fetching(), sessions=False, shared_fetch_bytes=0)
         self._fetcher = Fetcher(self._cluster, fetching, wake)
         self._core = self._fetcher.core
@@ -59,16 +63,16 @@ class PartitionReader:
 
     @property
     def connections_opened(self) -> int:
-        """See `Cluster`."""
+        """The number of connections that this reader has opened."""
         return self._cluster.connections_opened
 
     @property
     def login_refused(self) -> bool:
-        """Whether a broker has been refusing its logins."""
+        """Whether a broker has been refusing this reader's logins."""
         return self._cluster.login_error is not None
 
     def seek(self, name: TopicPartition, offset: int) -> None:
-        """Read a partition from an offset."""
+        """Start to read a partition at an offset, discarding anything queued for it."""
         self.drop(name)
         self._queues[name] = _Queue(offset)
         self._core.add(name, offset)
@@ -79,7 +83,7 @@ class PartitionReader:
         self._core.drop(name)
 
     def forget_end(self, name: TopicPartition) -> None:
-        """Make `lag` unknown until the next response, and keep what is queued."""
+        """Make `lag` return None until the next fetch response. Queued batches are kept."""
         queue = self._queues[name]
         if name not in self._core.out_of_range:
             self._core.drop(name)
@@ -89,7 +93,7 @@ class PartitionReader:
             queue.paused = False
 
     def poll(self) -> None:
-        """Queue what has arrived, and fetch more. Raises `StreamsError`."""
+        """Queue the batches that have arrived, and fetch more. Raises `StreamsError`."""
         try:
             while (batch := self._core.take_batch()) is not None:
                 queue = self._queues[batch.topic, batch.partition]
@@ -104,7 +108,10 @@ class PartitionReader:
         self._fetcher.pump()
 
     def take(self, name: TopicPartition) -> list[Batch]:
-        """The next few thousand records, decoded; `position` moves past them and past markers."""
+        """Remove and decode the next few thousand records of a partition's queue.
+
+        `position` moves past these records, and past any transaction markers among them.
+        """
         queue = self._queues[name]
         taken: list[Batch] = []
         records, least = 0, queue.size - TAKE_BYTES
@@ -127,14 +134,17 @@ class PartitionReader:
         return bool(self._queues[name].batches)
 
     def position(self, name: TopicPartition) -> int:
-        """The offset after all that was taken."""
+        """Return the offset after the last batch that was taken."""
         return self._queues[name].position
 
     def lag(self, name: TopicPartition) -> int | None:
-        """Readable offsets after the position; None before the first response."""
+        """Return the number of readable offsets after the position, or None before a response."""
         end = self._core.readable_end(name)
         return None if end < 0 else max(end - self._queues[name].position, 0)
 
     def out_of_range(self, name: TopicPartition) -> Lost | None:
-        """Set when the queue is empty and the position is not in the log; `seek` clears it."""
+        """Return the details if the position is no longer in the log, and otherwise None.
+
+        The result is None until the queue is empty. `seek` clears the condition.
+        """
         return None if self._queues[name].batches else self._core.out_of_range.get(name)

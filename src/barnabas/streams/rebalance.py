@@ -1,4 +1,39 @@
-"""A process's part in the group: its subscription, the leader's computation, its assignment."""
+"""The assignment protocol: how the processes of an application agree on who runs which task.
+
+Each process is a static member of a classic consumer group. Rebalances are cooperative: a task that
+does not move keeps its state and its position. A rebalance has three steps:
+
+1. JoinGroup (`prepare`). Each member reports a hash of its topology, its active tasks, and how
+   recent its local state is.
+2. The leader deploys its topology, which creates any missing internal topics, and assigns the tasks
+   with `assignor.py` (`assign`).
+3. SyncGroup (`assigned`). Each member passes its assignment to its worker, and waits until that has
+   applied it. The worker commits before it gives up a task. A member that gave up tasks then
+   rejoins, and the second rebalance gives those tasks to their new owners.
+
+The callbacks here never change tasks. They set a field and wake the worker, which acts on it
+between two processing steps:
+
+| Field      Set when                                  The worker
+| ---------  ----------------------------------------  -----------------------------------------
+| `pending`  An assignment has arrived                 applies it, and calls `applied`
+| `evicted`  Another member may have run the tasks     drops uncommitted work, calls `applied`
+| `error`    The membership has ended for good         stops the application
+
+Invariants:
+
+- The next JoinGroup waits for `applied`. So a member never reports a task as given up while it
+  still runs it, and the leader cannot give one task to two members.
+- Commits carry `group`, the generation in which the tasks were assigned. The broker refuses an
+  outdated generation, so a member that has lost its tasks cannot commit for them.
+- Uncommitted work survives only from one generation to the next. A member that missed a generation,
+  or that receives the assignment of an earlier join, treats itself as evicted.
+- Only one topology has tasks at a time: the leader's. During a rolling deployment, members with
+  another topology first commit and give up their tasks, and then wait (`Assignment.waits`).
+
+Members of releases up to 0.2.0 cannot wait, and cannot resume a sorted repartition topic. Where
+either would be needed, the leader sends an error that stops the members that do not fit.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +70,10 @@ _WOULD_REPEAT: Final = (
 
 
 class Rebalancer:
-    """A `GroupProtocol` that only leaves news for the worker's loop, which alone touches tasks.
+    """The `GroupProtocol` of one process. It records events for the worker to act on.
 
-    The loop takes `evicted` and `pending`, and calls `applied`; the next JoinGroup waits for that.
+    Only the worker changes tasks. It handles `evicted` and `pending`, and then calls `applied`. The
+    next JoinGroup waits for that call.
     """
 
     def __init__(
@@ -57,7 +93,7 @@ class Rebalancer:
         self.topics = topics
         self.assignment = Assignment("")
         self.group = GroupMetadata(config.application_id)
-        """The identity under which the tasks were assigned. Commits carry no other."""
+        """The member id and generation in which the tasks were assigned. Commits use only these."""
         self.evicted = False
         self.pending: Assignment | None = None
         self.error: Exception | None = None
@@ -70,29 +106,33 @@ class Rebalancer:
         self._closing: asyncio.Task[None] | None = None
 
     def join(self, cluster: Cluster, config: GroupConfig) -> None:
-        """Become a member."""
+        """Begin to join the group, in the background."""
         self._join_again = partial(self.join, cluster, config)
         self._instance_id = config.group_instance_id
         self.member = GroupMember(cluster, config, CONSUMER, self)
 
     @property
     def stable(self) -> bool:
-        """Whether the tasks belong to the member's present generation, so that it may commit."""
+        """Whether the tasks were assigned in the current generation, so that they may commit."""
         return self.group.generation_id == self.member.core.generation >= 0
 
     def applied(self) -> None:
-        """The loop has acted on the news."""
+        """Report that the worker has handled `evicted` and `pending`, so the member can go on."""
         self.evicted, self.pending = False, None
         self._applied.set()
 
     async def _hand_over(self) -> None:
+        """Wake the worker, and wait until it calls `applied`."""
         self._applied.clear()
         self._wake()
         await self._applied.wait()
 
     def _note_generation(self, generation: int) -> None:
-        """A static member stays in the group through a rebalance that it misses. Another may have
-        run its tasks meanwhile, so what it has not committed must not be."""
+        """Record the member's generation, and set `_skipped` if it has missed one.
+
+        A static member stays in the group through a rebalance that it misses. Another member may
+        have run its tasks meanwhile, so it must discard its uncommitted work.
+        """
         if generation >= 0:
             self._skipped |= self._joined >= 0 and generation not in (
                 self._joined,
@@ -107,7 +147,7 @@ class Rebalancer:
     # -- `GroupProtocol` --
 
     async def prepare(self) -> Sequence[tuple[str, bytes]]:
-        """Report the tasks and the state that this process has."""
+        """Return the JoinGroup metadata, which reports this process's tasks and local state."""
         self._note_generation(self.member.core.generation)
         self.rebalancing = True
         self._joins += 1
@@ -123,7 +163,7 @@ class Rebalancer:
         return [(protocol.NAME, protocol.encode_subscription(mine, sorted(sources)))]
 
     async def assign(self, generation: Compute) -> Mapping[str, bytes]:
-        """As the leader, make the internal topics and assign the tasks."""
+        """As the leader, create the internal topics and assign the tasks."""
         members = {m: protocol.decode_subscription(d) for m, d in generation.members.items()}
         result = await self._compute(members, generation.leader_id)
         return {member: protocol.encode_assignment(each) for member, each in result.items()}
@@ -131,12 +171,17 @@ class Rebalancer:
     async def _compute(
         self, members: Mapping[str, Subscription], leader: str
     ) -> dict[str, Assignment]:
-        """Only the leader's topology runs. The others wait until one of theirs leads."""
+        """Return each member's assignment.
+
+        Only members with the leader's topology get tasks. The others wait until a member with their
+        topology becomes the leader.
+        """
         others = {
             m: each for m, each in members.items() if each.topology != self._identity.topology
         }
         if others and not all(each.can_wait for each in members.values()):
-            # The newcomers stop; their leaving begins the rebalance that assigns tasks again.
+            # Some member is too old to wait, so keep the topology that ran most recently, and stop
+            # the members with another. Their leaving triggers a rebalance that assigns the tasks.
             senior = max(members, key=lambda m: (members[m].state.generation, m == leader))
             kept = members[senior].topology
             return {
@@ -157,7 +202,8 @@ class Rebalancer:
             )
             for member, each in others.items()
         }
-        if any(each.state.active for each in others.values()):  # They commit first, and rejoin.
+        # Members with another topology must first commit, give up their tasks and rejoin.
+        if any(each.state.active for each in others.values()):
             return waiting | {member: Assignment(each.join_id) for member, each in ours.items()}
         try:
             return waiting | await self._share(ours)
@@ -165,6 +211,7 @@ class Rebalancer:
             return waiting | {m: Assignment(each.join_id, str(error)) for m, each in ours.items()}
 
     async def _share(self, members: Mapping[str, Subscription]) -> dict[str, Assignment]:
+        """Deploy the leader's topology, and divide its tasks among these members."""
         may_sort = all(each.can_wait for each in members.values())
         topics = replace(await self._deployer.deploy(), may_sort=may_sort)
         ends = await changelog_ends(self._deployer.access.cluster, self._deployer.plan, topics)
@@ -181,7 +228,7 @@ class Rebalancer:
         }
 
     async def assigned(self, result: Synced) -> None:
-        """Hand the assignment to the loop."""
+        """Pass the assignment to the worker, and rejoin afterwards if tasks were given up."""
         self._note_generation(result.generation)
         assignment = protocol.decode_assignment(result.assignment)
         if assignment.join_id != self._join_id:
@@ -203,17 +250,18 @@ class Rebalancer:
             self.member.rejoin("tasks were given up for other members")
 
     async def lost(self) -> None:
-        """Have the loop drop all that is not committed."""
+        """Make the worker discard all uncommitted work, and wait until it has."""
         self.group = GroupMetadata(self.group.group_id)
         self.evicted = self.rebalancing = True
         self._skipped = False
         await self._hand_over()
 
     def ended(self, error: Exception) -> None:
-        """Have the loop stop."""
+        """Make the worker stop with this error, unless joining again may overcome it."""
         code = error.code if isinstance(error, KafkaError) else None
         if code == ErrorCode.FENCED_INSTANCE_ID and not (self.rebalances or self._closing):
-            # A coordinator that fails before the first assignment reloads the id of an earlier run.
+            # If the coordinator fails before the first assignment, it reloads the member id of this
+            # process's previous run, and fences the new id. So join again, once.
             self._closing = asyncio.ensure_future(self.member.close())
             self._join_again()
             return

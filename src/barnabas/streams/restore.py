@@ -32,7 +32,10 @@ class RestoreProgress:
     position: int
     end: int
     records: int
-    """Fewer than `position - start` where compaction or transactions have left gaps."""
+    """The number of records applied so far.
+
+    It is less than `position - start` where compaction or transactions have left gaps.
+    """
 
     @property
     def done(self) -> bool:
@@ -41,22 +44,28 @@ class RestoreProgress:
 
 
 def tombstone_retention_ms(topic_configs: Mapping[str, str]) -> int:
-    """How long a changelog with these configs keeps its tombstones."""
+    """Return how long a changelog with these configs keeps its tombstones."""
     return int(topic_configs.get("delete.retention.ms", DELETE_RETENTION_MS))
 
 
 async def log_bounds(
     cluster: Cluster, names: Sequence[TopicPartition]
 ) -> dict[TopicPartition, range]:
-    """The offsets of each partition. The end includes open transactions: the previous owner's
-    last one may still commit, and a restore has to wait for that."""
+    """Return the range of offsets in each partition, including those of open transactions.
+
+    The last transaction of a task's previous owner may still commit, so a restore has to wait for
+    it.
+    """
     starts = await list_offsets(cluster, dict.fromkeys(names, EARLIEST))
     ends = await list_offsets(cluster, dict.fromkeys(names, LATEST))
     return {name: range(starts[name].offset, ends[name].offset) for name in names}
 
 
 async def find_rollbacks(cluster: Cluster, logs: Sequence[Changelog]) -> bool:
-    """Mark the stores whose records a rollback of the brokers' disks has lost. Whether any has."""
+    """Mark each store that is ahead of its changelog because the brokers' disks were rolled back.
+
+    A marked store is wiped at its next `start`. Returns whether any was marked.
+    """
     stored = [
         (log, (log.topic, Position(None, index, offset, valid_ms=log.store.checkpoint.written_ms)))
         for log in logs
@@ -70,7 +79,10 @@ async def find_rollbacks(cluster: Cluster, logs: Sequence[Changelog]) -> bool:
 
 
 class Changelog:
-    """The partitions of a topic that fill one store. `apply` writes a batch to the store."""
+    """Keeps one store up to date from its changelog partitions, and maintains its checkpoint.
+
+    `apply` writes a batch to the store.
+    """
 
     def __init__(
         self,
@@ -93,7 +105,11 @@ class Changelog:
     def start(
         self, topic_id: str, bounds: Mapping[int, range], now_ms: int, tombstone_ms: int
     ) -> None:
-        """Read on from the checkpoint; wipe the store first if that cannot give the right state."""
+        """Start to read at the store's checkpoint.
+
+        If that could not produce the right state, the store is wiped and restored from the
+        beginning.
+        """
         problem = self._problem(topic_id, bounds, now_ms - tombstone_ms)
         if problem is not None:
             _log.warning("Store %r is restored from the start: %s.", self.name, problem)
@@ -106,6 +122,7 @@ class Changelog:
             self._reader.seek((self.topic, partition), wanted.start)
 
     def _problem(self, topic_id: str, bounds: Mapping[int, range], oldest_ms: int) -> str | None:
+        """Return the reason why the store must be wiped, or None if it can resume."""
         checkpoint = self.store.checkpoint
         if self.store.failure is not None:
             if not self.store.failure.is_damage:
@@ -134,7 +151,7 @@ class Changelog:
         self._ranges = {}
 
     def step(self, now_ms: int) -> bool:
-        """Apply and commit some of what has been fetched. Returns whether there was any."""
+        """Apply and commit some of the fetched records. Return whether there were any."""
         moved = {}
         for partition in self._ranges:
             name = self.topic, partition
@@ -151,29 +168,33 @@ class Changelog:
         return bool(moved)
 
     def commit(self, partition: int, offset: int | None, now_ms: int) -> None:
-        """Commit a running task's writes, whose changelog records end before `offset`."""
+        """Commit a running task's writes to the store.
+
+        `offset` follows the last changelog record that the broker acknowledged, or is None if there
+        was none.
+        """
         offsets = self.store.checkpoint.offsets
-        # Without an acknowledged offset, a replay from an earlier one gives the same state.
+        # Without an acknowledged offset, keep the old one. Replaying from it gives the same state.
         reached = max(offset or 0, offsets.get(partition, 0))
         self.store.commit(Checkpoint(self._topic_id, {partition: reached}, now_ms))
 
     @property
     def diverged(self) -> bool:
-        """Whether reading has failed, and `start` must be called again."""
+        """Whether the changelog has lost the store's position. If so, call `start` again."""
         return self._diverged
 
     @property
     def restored(self) -> bool:
-        """Whether the positions have reached the ends that `start` was given."""
+        """Whether every partition has been read up to the end offset that `start` was given."""
         return all(each.done for each in self.progress())
 
     def lag(self) -> int | None:
-        """Offsets still to apply, by the last fetch; None before the first."""
+        """Return how many offsets are left as of the last fetch, or None before the first."""
         lags = [self._reader.lag((self.topic, partition)) for partition in self._ranges]
         return None if None in lags else sum(lag or 0 for lag in lags)
 
     def progress(self) -> list[RestoreProgress]:
-        """Of each partition that is being read."""
+        """Return the progress of each partition that is being read."""
         return [
             RestoreProgress(
                 self.name,

@@ -19,9 +19,10 @@ async def scan(
     ranges: Mapping[TopicPartition, range],
     take: Callable[[TopicPartition, list[Record]], object],
 ) -> None:
-    """Pass the committed records of `ranges` to `take`. A true result ends that partition.
+    """Pass the committed records in `ranges` to `take`, one batch at a time.
 
-    Waits for open transactions in the ranges. Raises the client's errors.
+    If `take` returns a true value, the rest of that partition is skipped. The scan waits for open
+    transactions in the ranges. Raises the client's errors.
     """
     left = {name: offsets for name, offsets in ranges.items() if offsets}
     if not left:

@@ -16,7 +16,7 @@ from barnabas.streams.worker import Worker
 
 
 class State(Enum):
-    """The states of Java's `KafkaStreams`, with its numbers."""
+    """The state of a `KafkaStreams` instance. The names and numbers are those of Java's."""
 
     CREATED = 0
     REBALANCING = 1
@@ -31,27 +31,27 @@ class State(Enum):
 
 @dataclass(frozen=True, slots=True)
 class TaskStatus:
-    """One task. `state` is created, restoring, running or standby."""
+    """The status of one task. `state` is "created", "restoring", "running" or "standby"."""
 
     id: str
     state: str
     lag: Mapping[tuple[str, int], int]
     """The lag of each input partition of a running task, where it is known."""
     counters: Mapping[str, int]
-    """processed, dropped, late, punctuations, dead_letters."""
+    """The task's totals: `processed`, `dropped`, `late`, `punctuations` and `dead_letters`."""
     cache_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessStatus:
-    """One process of an application."""
+    """The status of one process of an application, with its tasks and counters."""
 
     process_id: str
     state: State
     endpoint: str | None
     tasks: tuple[TaskStatus, ...]
     restoring: tuple[RestoreProgress, ...]
-    """The changelogs of the active tasks and global stores that are not ready yet."""
+    """The restore progress of the active tasks and global stores that are not ready yet."""
     counters: Mapping[str, int]
 
 
@@ -72,7 +72,7 @@ def _task_status(worker: Worker, task: Task) -> TaskStatus:
 
 
 def process_status(worker: Worker, state: State) -> ProcessStatus:
-    """Call on the worker's loop."""
+    """Return a snapshot of a worker's status. Call it on the worker's event loop."""
     tasks = worker.tasks
     logs = [log for task in tasks.in_state(TaskState.RESTORING) for log in task.changelogs]
     if not worker.global_state.loaded:
@@ -136,7 +136,10 @@ def _process_samples(status: ProcessStatus) -> Iterator[Sample]:
 
 
 def metrics_of(statuses: list[ProcessStatus], state: State) -> Metrics:
-    """`thread_id` is the process id. If no process reports, there is only the `state`."""
+    """Convert the statuses to metrics, with the process id as the label `thread_id`.
+
+    If there are no statuses, the only metric is `client_state`, whose value is `state`.
+    """
     if not statuses:
         return Metrics(names.STREAMS.samples({}, client_state=state.value))
     return Metrics(sample for status in statuses for sample in _process_samples(status))

@@ -1,4 +1,39 @@
-"""One task on this process: its stores, and while it runs, its executor and input positions."""
+"""One task on this process: its stores and, while it runs, its executor and input positions.
+
+A task processes one partition of each source of a sub-topology. An *active* task produces the
+results. A *standby* task only keeps its stores up to date from the changelogs. `TaskManager` moves
+a task through these states (`Task.state`):
+
+| From       Event                                                             To
+| ---------  ----------------------------------------------------------------  ---------
+| (new)      The stores are opened, at the start or for an assignment          SUSPENDED
+| SUSPENDED  An assignment includes the task                                   CREATED
+| CREATED    Its committed offsets and its changelogs' ends are known          RESTORING
+| RESTORING  It is active, and its stores and the global stores are restored   RUNNING
+| RESTORING  The restore stalls, or a changelog has lost the store's offset    CREATED
+| assigned   A rollback, or an assignment changes its role or its topics       CREATED
+| assigned   The process is evicted from the group                             SUSPENDED
+| any        An assignment leaves the task out, or the worker closes           (closed)
+
+"Assigned" means any state but SUSPENDED. A standby task stays in RESTORING. Every step backwards
+calls `suspend`, so a task always resumes in the same way: from its committed offsets, after its
+stores have caught up with their changelogs.
+
+While the task runs, the worker calls `process` repeatedly. Each call handles one *slice*: as many
+records as take about `SLICE_MS`. A commit calls `prepare_commit`, then `send_changelogs`, and
+finally `commit_stores`. `worker.py` has the whole protocol.
+
+Invariants:
+
+- Only a running task has an `executor`. Each run creates a new one, so no cache or timer survives a
+  rollback.
+- Writes to a store stay in memory until `commit_stores`. The disk therefore holds only committed
+  state, and `suspend` can discard the rest.
+- `positions` never passes a record that is not processed, even if it has been fetched or waits in a
+  sorter. A restart from the committed offsets therefore skips nothing.
+- A watermark from other tasks takes effect only when the task has reached the offset from which it
+  is valid (`Observation`). Applying it sooner would make the records before that offset late.
+"""
 
 from __future__ import annotations
 
@@ -37,11 +72,14 @@ from barnabas.streams.watermarks import Dataflow
 from barnabas.wire.partitions import TopicPartition
 
 SLICE_MS: Final = 50
-"""How long one call of the executor should hold the loop, on which heartbeats run too."""
+"""How long one call of the executor should block the event loop, which also runs heartbeats."""
 ASYNC_SLICE_MS: Final = 1_000
 MAX_RECORDS: Final = 8_192
 STALE_LAG_MS: Final = 1_000
-"""After this long without a turn, a task no longer trusts what it knew of its inputs' ends."""
+"""If a task has not run for this long, it distrusts the known end offsets of its inputs.
+
+A task that merges several inputs then waits for a new fetch response before it treats one as empty.
+"""
 CHECKPOINT_MAX_AGE_MS: Final = 3_600_000
 MAX_OBSERVATIONS: Final = 256
 MIN_SORTER_BYTES: Final = 256 << 10
@@ -49,7 +87,10 @@ COUNTERS: Final = ("processed", "dropped", "late", "punctuations", "dead_letters
 
 
 class Observation(NamedTuple):
-    """What holds for an input from offset `end` on. It had nothing more at `wall_ms`."""
+    """A watermark for an input partition, which is valid for the records from offset `end` on.
+
+    `end` was the partition's end offset at the wall-clock time `wall_ms`.
+    """
 
     end: int
     wall_ms: int
@@ -57,20 +98,21 @@ class Observation(NamedTuple):
 
 
 class TaskState(Enum):
-    """Where a task stands. Only a running one has an executor."""
+    """A stage of a task's life cycle. The module's docstring has the transitions."""
 
     SUSPENDED = "suspended"
-    """Not assigned here; its stores stay open until the next assignment says otherwise."""
+    """The task is not assigned here. Its stores stay open in case the next assignment includes it.
+    """
     CREATED = "created"
-    """Assigned; its offsets are being looked up."""
+    """The task is assigned, and its offsets are being looked up."""
     RESTORING = "restoring"
-    """Reads its changelogs. A standby task stays here."""
+    """The task is applying its changelogs to its stores. A standby task stays in this state."""
     RUNNING = "running"
 
 
 @dataclass(frozen=True, slots=True)
 class TaskContext:
-    """What all tasks of a process share."""
+    """The settings and services that all tasks of a process share."""
 
     plan: TopologyPlan
     settings: Settings
@@ -81,15 +123,18 @@ class TaskContext:
     collector: RecordCollector
     placement: Placement
     own_time_limit: set[str] = field(default_factory=set)
-    """The inputs whose `message.timestamp.after.max.ms` is set for the topic alone."""
+    """The input topics that override the brokers' `message.timestamp.after.max.ms`."""
 
     def trusts_brokers(self, topic: str) -> bool:
-        """Whether a timestamp in this topic proves that the brokers accept results of that time."""
+        """Whether a timestamp in this topic proves that brokers accept results with that time."""
         return not self.settings.limits_timestamps and topic not in self.own_time_limit
 
 
 class Task:
-    """Not reentrant: the worker's loop calls one method at a time."""
+    """One task's stores and processing state.
+
+    It is not reentrant. The worker calls one method at a time.
+    """
 
     def __init__(self, task_id: TaskId, context: TaskContext) -> None:
         self.id = task_id
@@ -102,7 +147,8 @@ class Task:
         self.positions: dict[TopicPartition, int] = {}
         """The offset of the first record of each input that is not processed."""
         self.times = TaskTimes()
-        """The committed times, as last read. A restore keeps the windows that they leave open."""
+        """The times of the task's last known commit. A restore keeps the windows open then.
+        """
         self.executor: TaskExecutor | None = None
         self.stores: dict[str, LocalStore] = {}
         self.changelogs: list[Changelog] = []
@@ -115,7 +161,8 @@ class Task:
         self._has_output = False
         self._unlogged: list[OutputBatch] = []
         self._observations: dict[TopicPartition, deque[Observation]] = {}
-        """Watermarks that wait for the task to reach their offsets."""
+        """For each input, the watermarks whose offsets the task has not reached yet, oldest first.
+        """
         self._sorters: dict[str, Sorter] = {}
         self._scratch = f"{context.directory.path}/{task_id}/.waiting"
         self._held = False
@@ -139,23 +186,26 @@ class Task:
 
     @property
     def offset_sum(self) -> int:
-        """How much of the changelogs the stores reflect."""
+        """The sum of the changelog offsets that the stores have reached."""
         return sum(sum(log.store.checkpoint.offsets.values()) for log in self.changelogs)
 
     @property
     def uncommitted_bytes(self) -> int:
-        """The memory that writes since the last commit take."""
+        """The memory used by the stores' writes since the last commit."""
         return sum(store.uncommitted_bytes for store in self.stores.values())
 
     def counters(self) -> dict[str, int]:
-        """Totals of the executor's metrics, over all its lives."""
+        """Return the task's counters, summed over its current and all its earlier executors."""
         metrics = None if self.executor is None else self.executor.metrics
         return {name: self._counted[name] + getattr(metrics, name, 0) for name in COUNTERS}
 
     # -- life cycle --
 
     def run(self, global_stores: GlobalExecutor | None, dataflow: Dataflow) -> None:
-        """The stores are restored and `positions` known: start the processors."""
+        """Enter RUNNING: create the executor, and start to fetch the inputs.
+
+        The stores must be restored, and `positions` must be set.
+        """
         context = self._context
         for changelog in self.changelogs:
             changelog.stop()
@@ -180,14 +230,23 @@ class Task:
         self.state = TaskState.RUNNING
 
     def _config(self, partitions: Mapping[str, int]) -> TaskConfig:
-        """Where no key can change its partition, stores rewrite the keys of release 0.1.0."""
+        """Return the executor's config, choosing whether keys keep the bytes of release 0.1.0.
+
+        The committed metadata normally records the choice. If it does not, the old bytes are kept
+        (`KeysAsRead`) where new ones could send a key to another partition of a repartition topic.
+        Otherwise the stores rewrite their old keys.
+        """
         config, as_read = self._context.settings.task, self.times.keys_as_read
         if as_read is None:
             as_read = any(partitions[name] > 1 for name in self._context.plan.repartition_topics)
         return KeysAsRead.of(config) if as_read else config
 
     def _open_sorters(self) -> None:
-        """A deployment that no longer sorts needs one too, to skip what the last one processed."""
+        """Create a `Sorter` for each input that has to be processed in order of time.
+
+        An input that only the previous deployment sorted may need one too. Some records after its
+        committed offset are already processed, and the sorter skips those.
+        """
         flow, context = self._dataflow, self._context
         count = sum(len(names) for s, names in flow.partitions.items() if flow.timing.sorts(s))
         share = context.settings.streams.statestore_uncommitted_max_bytes // max(count, 1)
@@ -207,13 +266,16 @@ class Task:
                 self._context.directory.disk.remove_tree(self._scratch)
 
     def runs_as_in(self, dataflow: Dataflow) -> bool:
-        """False if it must start again, because its records are now put in order in another way."""
+        """Whether the task can keep running under `dataflow`.
+
+        It has to restart if the new dataflow orders its records in another way.
+        """
         return self.executor is None or (
             dataflow.in_order == self._dataflow.in_order and dataflow.sorts == self._dataflow.sorts
         )
 
     def suspend(self) -> None:
-        """Stop, and forget all that was not committed."""
+        """Stop the task, and discard everything that was not committed. The stores stay open."""
         self._counted = Counter(self.counters())
         executor, self.executor = self.executor, None
         self.state = TaskState.SUSPENDED
@@ -238,8 +300,11 @@ class Task:
     # -- processing --
 
     def _feed(self, executor: TaskExecutor) -> list[str]:
-        """Refill the executor's empty queues. Returns the topics that it has to wait for, so that
-        it takes records in the order of their timestamps (KIP-695)."""
+        """Refill the executor's empty input queues, and return the topics that it must wait for.
+
+        The executor takes records in timestamp order, so it waits for an input that has more to
+        fetch, and for an empty one up to `max.task.idle.ms` (KIP-695).
+        """
         reader, idle_ms = self._context.inputs, self._context.settings.streams.max_task_idle_ms
         now = self._clock.monotonic_ms()
         wait_for = []
@@ -265,7 +330,10 @@ class Task:
         return wait_for
 
     async def process(self) -> bool:
-        """Process for a moment, and send the output. Returns whether more can be done at once."""
+        """Process one slice of records, and send the output.
+
+        Returns whether the worker should call again without waiting for new input.
+        """
         executor = self.executor
         assert executor is not None
         wait_for = self._feed(executor)
@@ -288,7 +356,7 @@ class Task:
         )
 
     def observe(self, name: TopicPartition, observation: Observation) -> None:
-        """Take the watermark of an input."""
+        """Queue a watermark for an input. It is applied when the task reaches its offset."""
         topic, _ = name
         waiting = self._observations.setdefault(name, deque())
         most = 1 if self._dataflow.source_of[topic].writer is None else MAX_OBSERVATIONS
@@ -297,6 +365,10 @@ class Task:
         waiting.append(observation)
 
     async def _follow_progress(self, executor: TaskExecutor) -> None:
+        """Pass to the executor the queued watermarks whose offsets the task has reached.
+
+        With `window.idle.close.ms`, also report the inputs that are idle.
+        """
         flow, reader, silent = self._dataflow, self._context.inputs, {}
         for name, waiting in self._observations.items():
             topic, _ = name
@@ -315,7 +387,7 @@ class Task:
             await self._settle(executor)
 
     def _pace(self, count: int, blocking_ms: int, total_ms: int, concurrency: int) -> None:
-        """Size the next slice by how long this one took."""
+        """Adjust the number of records in the next slice, according to how long this one took."""
         if blocking_ms > 2 * SLICE_MS:
             self._limit = max(count * SLICE_MS // blocking_ms, 1)
         elif total_ms > ASYNC_SLICE_MS and concurrency < count:
@@ -324,7 +396,7 @@ class Task:
             self._limit = min(self._limit * (4 if blocking_ms < 10 else 2), MAX_RECORDS)
 
     async def _settle(self, executor: TaskExecutor) -> int:
-        """Run the async steps that the executor waits for. Returns how many ran at once."""
+        """Run the async steps that the executor is waiting for. Return their peak concurrency."""
         concurrency = 0
         limit = self._context.settings.main.consumer.max_poll_interval_ms
         while (calls := executor.awaiting()) is not None:
@@ -332,7 +404,7 @@ class Task:
             concurrency = max(concurrency, len(workers))
             try:
                 async with within(self._clock, limit):
-                    # A step that cancels its own worker must not cancel the application.
+                    # A step that cancels its own asyncio task must not cancel the application.
                     await asyncio.gather(*workers, return_exceptions=True)
             except TimeoutError:
                 raise StreamsError(
@@ -343,6 +415,7 @@ class Task:
         return concurrency
 
     def _advance(self, executor: TaskExecutor) -> None:
+        """Move `positions` past the processed records. Sorted inputs move in `prepare_commit`."""
         processed = dict(executor.positions())
         for name in self.inputs:
             topic, _ = name
@@ -355,14 +428,15 @@ class Task:
         self._seen = processed
 
     def check_stores(self) -> None:
-        """Raise the `StorageError` that a store has had, whatever an error handler made of it."""
+        """Raise `StorageError` if a store has failed, even if an error handler swallowed it."""
         for store in self.stores.values():
             if store.failure is not None:
                 raise StorageError(str(store.failure))
 
     async def _send(self, executor: TaskExecutor) -> None:
         self.check_stores()
-        while outputs := executor.take_output():  # a refused record may make a dead letter
+        # Repeat, as a refused record adds a dead-letter record.
+        while outputs := executor.take_output():
             self._has_output = True
             for output in outputs:
                 if output.store is None or self._context.collector.transactional:
@@ -371,10 +445,11 @@ class Task:
                     self._unlogged.append(output)
 
     async def send_changelogs(self) -> bool:
-        """Without transactions: send the stores' updates, once all results are written.
+        """Send the changelog records that were held back, and return whether there were any.
 
-        Otherwise a crash could keep the removal of a buffered record and lose the result that was
-        made of it. Returns whether there were any.
+        Without transactions, changelog records are held back until all results are written.
+        Otherwise a crash could keep the removal of a buffered record from its store, and lose the
+        result that was made from it.
         """
         assert self.executor is not None
         outputs, self._unlogged = self._unlogged, []
@@ -386,7 +461,11 @@ class Task:
         return bool(outputs)
 
     async def send_last_output(self, *, only: str | None) -> None:
-        """After a record has failed: send what came before it, or `only` the dead letters."""
+        """After a record has failed, send the output that the executor had produced until then.
+
+        If `only` names a topic, the output for all other topics is dropped. Changelog records are
+        never sent.
+        """
         assert self.executor is not None
         for output in self.executor.take_output():
             if output.store is None and only in (None, output.topic):
@@ -397,7 +476,10 @@ class Task:
 
     @property
     def has_input(self) -> bool:
-        """Whether fetched records are waiting, other than for a commit of upstream tasks."""
+        """Whether fetched records are waiting to be processed.
+
+        Records do not count if they are held up until upstream tasks commit a later watermark.
+        """
         executor, reader = None if self._held else self.executor, self._context.inputs
         return executor is not None and any(
             executor.buffered(topic) or reader.has_queued((topic, number))
@@ -405,9 +487,10 @@ class Task:
         )
 
     async def prepare_commit(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Flush the caches and send the output. Returns the offsets to commit.
+        """Flush the caches, send the output, and return the offsets to commit.
 
-        A task with output always has some, since it is the offset commit that fences a zombie.
+        The result is empty if nothing has changed. A task that has sent output always returns its
+        offsets, because it is the offset commit that fences a zombie process.
         """
         executor = self.executor
         assert executor is not None
@@ -429,7 +512,7 @@ class Task:
         return {} if unchanged and not self._has_output else offsets
 
     def commit_stores(self) -> None:
-        """The changelog records and the offsets are committed: write the stores to disk."""
+        """Write the stores to disk. Call this after the changelogs and offsets are committed."""
         now, partition = self._clock.wall_ms(), self.id.partition
         self._has_output = False
         for log in self.changelogs:
@@ -443,9 +526,10 @@ class Task:
 
 
 def _deletes_last(logs: list[OutputBatch]) -> OutputBatch:
-    """Each key's last update, with tombstones at the end.
+    """Merge the changelog batches of a session store: each key's last update, tombstones last.
 
-    A crash must not keep the deletes of merged sessions and lose the session that replaces them.
+    With this order, a crash cannot keep the deletes of merged sessions and lose the session that
+    replaces them.
     """
     last = {
         key: (value, timestamp)

@@ -1,4 +1,7 @@
-"""The tasks of one process: takes assignments, restores, and moves tasks through their states."""
+"""Manages the tasks of one process: applies assignments, restores stores, and starts tasks.
+
+`task.py` describes the states through which this module moves a task.
+"""
 
 from __future__ import annotations
 
@@ -37,15 +40,24 @@ _log = logging.getLogger("barnabas.streams")
 
 
 class _Located(NamedTuple):
+    """The offsets that a group of tasks needs in order to start restoring."""
+
     committed: dict[TopicPartition, OffsetAndMetadata]
     positions: dict[TopicPartition, int]
     bounds: dict[TopicPartition, range]
     recovered: set[TopicPartition]
-    """The inputs whose `committed` comes from the manifest. The group has yet to get it."""
+    """The inputs whose `committed` offset was corrected from the manifest's copy.
+
+    The group does not have these offsets yet, so the task's next commit must include them.
+    """
 
 
 class TaskManager:
-    """Offsets are looked up in the background, so that running tasks never wait for new ones."""
+    """Owns all tasks of a process, and makes their state transitions.
+
+    The offsets of new tasks are looked up in the background, so that running tasks never wait for
+    that.
+    """
 
     def __init__(
         self,
@@ -64,31 +76,31 @@ class TaskManager:
         self._wake = wake
         self.tasks: dict[TaskId, Task] = {}
         self.dataflow: Dataflow | None = None
-        """Of the last assignment."""
+        """The dataflow of the latest assignment, or None before the first."""
         self.on_restore: Callable[[RestoreProgress], object] | None = None
         self.restored_records = 0
         self._closed: dict[TaskId, tuple[int, int]] = {}
-        """Tasks that are only on disk: their offset sums, and when they were closed."""
+        """For each closed task that is still on disk: its offset sum, and when it was closed."""
         self._locating: tuple[list[Task], asyncio.Task[_Located]] | None = None
         self._moved_ms: dict[TaskId, int] = {}
         self._recovered: dict[TaskId, set[TopicPartition]] = {}
 
     def in_state(self, state: TaskState) -> list[Task]:
-        """The active tasks in a state."""
+        """Return the active tasks that are in `state`."""
         return [task for task in self.tasks.values() if task.active and task.state is state]
 
     def assigned(self, *, active: bool) -> list[Task]:
-        """The active or the standby tasks."""
+        """Return the assigned tasks that are active, or those that are standbys."""
         tasks = self.tasks.values()
         return [t for t in tasks if t.active == active and t.state is not TaskState.SUSPENDED]
 
     def offsets(self) -> dict[TaskId, int]:
-        """How much state there is of each task."""
+        """Return the sum of changelog offsets of each task that has local state, open or closed."""
         closed = {task: offset for task, (offset, _) in self._closed.items()}
         return closed | {task.id: task.offset_sum for task in self.tasks.values()}
 
     def caught_up(self) -> set[TaskId]:
-        """Running tasks, and those within the acceptable lag of their changelogs."""
+        """Return the running tasks, and the restoring ones within `acceptable.recovery.lag`."""
         acceptable = self._context.settings.streams.acceptable_recovery_lag
         found = set()
         for task in self.tasks.values():
@@ -122,6 +134,7 @@ class TaskManager:
         return Dataflow(self._context.plan, topics, sorts=sorts)
 
     def _keeps(self, task: Task, topics: Topics, wanted: MemberTasks) -> bool:
+        """Whether the task can continue unchanged under a new assignment."""
         return (
             task.id in (wanted.active if task.active else wanted.standby)
             and task.inputs == topics.inputs(task.id)
@@ -130,11 +143,14 @@ class TaskManager:
         )
 
     def stops_running_tasks(self, topics: Topics, wanted: MemberTasks) -> bool:
-        """Whether `assign` needs a commit before it."""
+        """Whether the assignment stops a running task. If so, commit before calling `assign`."""
         return not all(self._keeps(t, topics, wanted) for t in self.in_state(TaskState.RUNNING))
 
     async def assign(self, topics: Topics, wanted: MemberTasks) -> None:
-        """Make the tasks those of an assignment. What stays as it is goes on undisturbed."""
+        """Apply an assignment: close the tasks that it omits, and create the new ones.
+
+        A task whose role and topics are unchanged is not interrupted.
+        """
         self._cancel_lookup()
         self.dataflow = self._dataflow_of(topics)
         all_wanted = wanted.active | wanted.standby
@@ -165,7 +181,11 @@ class TaskManager:
             self._closed[task.id] = task.offset_sum if all(kept) else 0, self._clock.monotonic_ms()
 
     def roll_back(self, *, lost: bool) -> None:
-        """Take all tasks back to their last commit. `lost` ones wait for the next assignment."""
+        """Discard the uncommitted work of all tasks.
+
+        The tasks then restart from their last commit. With `lost`, they wait for the next
+        assignment instead.
+        """
         self._cancel_lookup()
         for task in self.tasks.values():
             if task.state is not TaskState.SUSPENDED:
@@ -179,7 +199,7 @@ class TaskManager:
             self._close(task)
 
     def remove_old_state(self) -> None:
-        """Delete the tasks that have been elsewhere for `state.cleanup.delay.ms`."""
+        """Delete the files of tasks that have been unassigned for `state.cleanup.delay.ms`."""
         oldest = self._clock.monotonic_ms() - self._context.settings.streams.state_cleanup_delay_ms
         for task_id in [task for task, (_, closed) in self._closed.items() if closed <= oldest]:
             del self._closed[task_id]
@@ -205,12 +225,16 @@ class TaskManager:
 
     def _lookup_ended(self, lookup: asyncio.Task[_Located]) -> None:
         if not lookup.cancelled():
-            lookup.exception()  # retrieve it, in case its tasks were revoked meanwhile
+            lookup.exception()  # mark the exception as retrieved, in case nobody awaits it
         self._wake()
 
     async def _locate(self, tasks: Sequence[Task]) -> _Located:
-        """The offsets first: the broker holds them back while a transaction with offsets is open.
-        So the changelog ends, read after them, include all that was committed with them."""
+        """Look up the tasks' committed offsets, and then the bounds of their changelogs.
+
+        The order matters. The broker withholds the offsets while a transaction that includes them
+        is open. So changelog ends that are read afterwards cover all the state that was committed
+        with those offsets.
+        """
         inputs = [name for task in tasks if task.active for name in task.inputs]
         in_group = await self._coordinator.fetch(inputs, ("", -1)) if inputs else {}
         committed = await self._deployer.resume(inputs, in_group)
@@ -259,7 +283,10 @@ class TaskManager:
         self._moved_ms[task.id] = self._clock.monotonic_ms()
 
     def _check_expiry(self, task: Task, log: Changelog) -> None:
-        """Refuse a changelog from which the broker deleted state before its configs were corrected."""
+        """Refuse to restore a store if the broker's retention may have deleted state that it needs.
+
+        That can have happened before a deployment corrected the changelog's configs.
+        """
         plan, record = self._context.plan, self._deployer.manifest.topics.get(log.topic)
         store = plan.stored_name(log.name)
         oldest = max(task.times.horizon(store) - task.subtopology.stores[log.name].retention_ms, 0)
@@ -272,8 +299,10 @@ class TaskManager:
             )
 
     async def restore(self) -> bool:
-        """Apply some changelog records, and run the tasks that are ready. Returns whether any
-        progress was made. Standby tasks pause while an active one restores."""
+        """Apply some changelog records, and start the tasks that are ready.
+
+        Standby tasks pause while an active task restores. Returns whether there was any progress.
+        """
         self._start_created()
         self._context.changelogs.poll()
         restoring = self.in_state(TaskState.RESTORING)
@@ -321,7 +350,7 @@ class TaskManager:
         return moved
 
     async def reset_lost_inputs(self) -> None:
-        """Move on from positions that the log no longer has."""
+        """Move each input whose position is out of range to an offset that the log has."""
         reader = self._context.inputs
         for task in self.in_state(TaskState.RUNNING):
             for name in task.inputs:
@@ -342,7 +371,11 @@ class TaskManager:
                 reader.seek(name, offset)
 
     async def _beginning(self, task: Task, name: TopicPartition, position: int) -> int:
-        """Retention has overtaken the task. All that is left is unread, also under `latest`."""
+        """Return the offset at which to resume an input after retention has deleted its position.
+
+        The task has read none of the remaining records, so it reads them all, even with
+        `auto.offset.reset=latest`.
+        """
         (topic, number), application = name, self._context.plan.application_id
         source = next(each for each in task.subtopology.sources if each.matches(topic))
         if (

@@ -48,7 +48,7 @@ _CENTURY_MS: Final = 100 * 365 * 86_400_000
 class TopologyTestDriver:
     """Runs a topology in the test's own thread, without a broker.
 
-    Every topic has one partition, and each input record is processed and committed at once.
+    Every topic has one partition, and each input record is processed and committed immediately.
     Tests may use any date of the next hundred years. To have wrong clocks judged as in production,
     give `start_ms` and `timestamp_skew_max_ms`.
 
@@ -190,7 +190,7 @@ class TopologyTestDriver:
         return OutputTopic(self._unread.setdefault(topic, deque()), serdes)
 
     def produced_topic_names(self) -> set[str]:
-        """The topics that have been written, changelogs and repartition topics too."""
+        """Return the topics that have been written, including changelogs and repartition topics."""
         return set(self._written)
 
     @overload
@@ -217,7 +217,10 @@ class TopologyTestDriver:
 
     @property
     def metrics(self) -> dict[str, int]:
-        """processed, dropped, late, punctuations and dead_letters, summed over the tasks."""
+        """The counters, summed over all tasks.
+
+        The keys are `processed`, `dropped`, `late`, `punctuations` and `dead_letters`.
+        """
         counts = [asdict(task.metrics) for task in self._tasks.values()]
         return {name: sum(count[name] for count in counts) for name in asdict(TaskMetrics())}
 
@@ -272,7 +275,7 @@ class TopologyTestDriver:
 
     @property
     def wall_clock_ms(self) -> int:
-        """The driver's wall clock."""
+        """The current time on the driver's simulated wall clock."""
         return self._now_ms
 
     def _open(self, number: int, metadata: str) -> TaskExecutor:
@@ -311,7 +314,8 @@ class TopologyTestDriver:
     def _flush(self, task: TaskExecutor) -> None:
         with self._running(task):
             task.flush(self._now_ms)
-        task.drop_caches()  # So that tests see values as they are after a restart.
+        # Drop the caches, so that tests see values as they would be after a restart.
+        task.drop_caches()
 
     def _commit(self, batched: bool = False) -> None:
         for task in self._tasks.values():
@@ -327,7 +331,7 @@ class TopologyTestDriver:
         raise StreamsError("The topology keeps feeding its own input.")
 
     def _pass_watermark(self) -> bool:
-        """Carry a watermark across a repartition topic. False if none has moved."""
+        """Carry one watermark across a repartition topic. Return False if none has moved."""
         timing = self._timing
         if not timing.timed:
             return False
@@ -357,7 +361,7 @@ class TopologyTestDriver:
         try:
             yield
             while isinstance(executor, TaskExecutor) and (calls := executor.awaiting()):
-                # In a thread of its own, since the test may already run an event loop.
+                # Use another thread, since the test's own may already run an event loop.
                 self._thread = self._thread or ThreadPoolExecutor(1)
                 self._thread.submit(self._runner.run, _gather(calls)).result()
                 executor.resume()
@@ -455,19 +459,19 @@ class OutputTopic(Generic[K, V]):
         return len(self._unread)
 
     def read_records(self) -> list[Record[K, V]]:
-        """The records, with timestamps and headers."""
+        """Return the unread records, with their timestamps and headers."""
         records = [self._serdes.record(record, "deserialize") for record in self._unread]
         self._unread.clear()
         return records
 
     def read(self) -> list[tuple[K, V]]:
-        """The (key, value) pairs."""
+        """Return the unread records as (key, value) pairs."""
         return [(record.key, record.value) for record in self.read_records()]
 
     def read_values(self) -> list[V]:
-        """The values."""
+        """Return the values of the unread records."""
         return [record.value for record in self.read_records()]
 
     def read_dict(self) -> dict[K, V]:
-        """The last value of each key."""
+        """Return the last value of each key among the unread records."""
         return dict(self.read())

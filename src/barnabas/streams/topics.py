@@ -1,4 +1,4 @@
-"""Finds the application's topics."""
+"""Looks up the application's topics in the cluster: partitions, ids, end offsets and configs."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 _TIME_LIMIT: Final = "message.timestamp.after.max.ms"
 PROPAGATION_MS: Final = 2_000
-"""How long a broker may take to hear of a new topic before it counts as missing."""
+"""How long to wait for a new topic to reach a broker's metadata before it counts as missing."""
 
 
 class MetadataAccess(NamedTuple):
-    """An application's connection for metadata, and its settings."""
+    """The cluster connection and admin client that an application shares, with its settings."""
 
     cluster: Cluster
     admin: Admin
@@ -33,7 +33,7 @@ class MetadataAccess(NamedTuple):
 
 
 def topology_hash(plan: TopologyPlan) -> str:
-    """Equal for topologies whose instances can share tasks."""
+    """Return a hash that is equal for topologies whose instances can share tasks."""
     shape = [
         (
             sub.id,
@@ -46,14 +46,18 @@ def topology_hash(plan: TopologyPlan) -> str:
 
 
 def topic_id(topic: TopicState) -> str:
-    """As lineage and the manifest write it."""
+    """Return a topic's id as text, in the form that the manifest and `wire/lineage.py` use."""
     return uuids.to_text(topic.id)
 
 
 async def describe(
     cluster: Cluster, plan: TopologyPlan, others: Iterable[str] | None = ()
 ) -> dict[str, TopicState]:
-    """Those of the plan's topics and of `others` (None: all) that exist. Raises `TopologyError`."""
+    """Return the metadata of those of the plan's topics, and of `others`, that exist.
+
+    If `others` is None, or a source is a pattern, all topics are returned. Raises `TopologyError`
+    if the client may not describe a topic that the plan needs.
+    """
     subs = (*plan.subtopologies.values(), *plan.global_subtopologies.values())
     sources = [source.topic for sub in subs for source in sub.sources]
     needed = {*plan.internal_topics, *(topic for topic in sources if isinstance(topic, str))}
@@ -69,12 +73,19 @@ async def describe(
 
 
 def layout_of(plan: TopologyPlan, found: Mapping[str, TopicState]) -> Layout:
-    """Raises `TopologyError`."""
+    """Return the plan's tasks and partition counts, given the topics that exist.
+
+    Raises `TopologyError` if an input is missing, or its partitions do not fit the plan.
+    """
     return plan.layout({name: len(each.partitions) for name, each in found.items()})
 
 
 async def current_topics(cluster: Cluster, plan: TopologyPlan) -> Topics:
-    """The topics as they are. Waits a moment for new inputs, then raises `TopologyError`."""
+    """Return the current layout and ids of the application's topics.
+
+    If the topics do not fit the plan, it retries for `PROPAGATION_MS` in case an input was just
+    created. Then it raises `TopologyError`.
+    """
     clock = cluster.ports.clock
     deadline = clock.monotonic_ms() + PROPAGATION_MS
     while True:
@@ -94,7 +105,7 @@ async def current_topics(cluster: Cluster, plan: TopologyPlan) -> Topics:
 async def changelog_ends(
     cluster: Cluster, plan: TopologyPlan, topics: Topics
 ) -> dict[TaskId, int | None]:
-    """The sum of the end offsets of each task's changelogs; None for a task without any."""
+    """Return the sum of each task's changelog end offsets, or None for a task without any."""
     logs = {
         task: [
             (log.name, task.partition)
@@ -120,7 +131,10 @@ def output_topics(plan: TopologyPlan, settings: Settings) -> list[str]:
 
 
 async def check_sinks(access: MetadataAccess, plan: TopologyPlan) -> None:
-    """Have the cluster create the output topics, or raise `TopologyError`."""
+    """Check that the output topics exist, letting the cluster auto-create them.
+
+    Raises `TopologyError` if one is still missing or cannot be used.
+    """
     for topic in output_topics(plan, access.settings):
         try:
             await access.cluster.topic(topic, create=True, timeout_ms=2 * PROPAGATION_MS)

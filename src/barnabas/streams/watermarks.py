@@ -1,19 +1,48 @@
-"""The watermark between tasks. It travels in the metadata of committed offsets.
+"""Carries the watermark from task to task, in the metadata of committed offsets.
 
-Each task commits its watermark at the sinks of its repartition topics. A reader takes the least of
-its writers', once it has read all that was in its partition after those commits.
+A repartition topic mixes the records of several tasks. A high timestamp from one of them says
+nothing about the others, so the reader cannot take its watermark from the records. Instead:
 
-An idle input does not count, and a task that holds results back for one is lifted to the watermark
-of the others. Idleness is judged from the broker's offsets alone: a task that is paused, slow or
-dead cannot claim it. While an input is idle the watermark stays `source.idle.ms` behind, because
-records for it may be on their way.
+1. With each commit, a task stores its times in the offsets' metadata (`TaskTimes`). They include a
+   bound for each repartition topic that it writes: it will send nothing earlier.
+2. `OffsetMonitor` fetches the commits of all tasks, and afterwards the end offsets of all inputs.
+   Together these are one *reading* (`CommitSnapshot`).
+3. `Survey` computes the topic's watermark from the readings. It is the least of the writers'
+   bounds.
+4. The reading task applies that watermark once it has read up to the end offset (`Task.observe`).
 
-A partition with a wrong clock counts as *stalled*, which is much like idle: its task keeps up with
-it, but all its records are ahead (see `ClockCheck`), or it stays far behind most other partitions of
-its source and does not catch up.
+A task writes its output before it commits, and the end offsets are fetched after the commits. So
+every record that was sent before a bound lies before the end offset, and step 4 cannot make it
+late.
 
-Only its results show whether a processor keeps timestamps. A task in which it has had none goes by
-the other tasks, so that the time of filtered records counts in whichever partition they are.
+A writer with no input would hold the watermark back for ever. So each partition is classified
+(`_Activity`):
+
+| Activity  An input partition has it if                              Others wait for it
+| --------  --------------------------------------------------------  ------------------
+| IDLE      it is fully committed, and has had no new record for      no
+|           `source.idle.ms`
+| STALLED   its clock is wrong, or it belongs to a table that gets    no
+|           records while its time does not advance
+| BUSY      neither applies                                           yes
+
+A repartition topic is as busy as the busiest input that feeds it. A partition has a *wrong clock*
+if its task keeps up with it, but either all its records are ahead (see `ClockCheck`), or its time
+stays far behind most other partitions of its source without catching up.
+
+Further rules:
+
+- Idleness is judged from the broker's offsets alone. A task that is paused, slow or dead, and has
+  unread input, therefore never counts as idle.
+- If a task holds results back for an idle input, that input's watermark is *lifted* to that of the
+  other partitions, so that the results are emitted.
+- While an input is idle, the watermark is taken from a reading that is `source.idle.ms` old,
+  because records for that input may be in flight.
+- Only a processor's results show whether it keeps timestamps. A task in which it has had no result
+  adopts what the other tasks found. So the times of records that it filters out count in every
+  partition.
+
+`topology/engine/watermark.py` describes how the watermark then moves inside a task.
 """
 
 from __future__ import annotations
@@ -39,7 +68,7 @@ Offsets: TypeAlias = Mapping[TopicPartition, int]
 
 
 class Dataflow:
-    """Which partitions feed which, for one layout of the topics."""
+    """The graph of partitions and tasks along which watermarks flow, for one topic layout."""
 
     def __init__(self, plan: TopologyPlan, topics: Topics, *, sorts: bool) -> None:
         self.topics = topics
@@ -60,17 +89,18 @@ class Dataflow:
         self.feeders = {s.writer: sources_of(s.writer) for s in timing.sources if s.writer}
         waiting = (s.writer for s in timing.sources if timing.sub_of[s].id in timing.timed)
         self.awaited = {s for sink in filter(None, waiting) for s in self.feeders[sink]}
-        """The sources for whose time other tasks wait."""
+        """The sources that feed a repartition topic whose readers need its watermark."""
         self.in_order = frozenset(filter(self._is_in_order, timing.sources))
-        """See `Ordering`."""
+        """The sources of repartition topics that are written in order of time. See `Ordering`."""
         self.restamping = {
             node: [task for task in topics.tasks() if task.subtopology == timing.sub_of[node].id]
             for node in filter(timing.feeds_watermark, timing.restamping)
         }
-        """The tasks of each step that may set the timestamps from which a watermark comes."""
+        """The tasks of each user's step that may change timestamps that a watermark uses.
+        """
         shared = {timing.sub_of[n].id for n, tasks in self.restamping.items() if len(tasks) > 1}
         self.watched = timing.timed | shared
-        """The sub-topologies whose watermarks depend on other tasks."""
+        """The ids of the sub-topologies whose watermarks depend on other tasks."""
         self.watched |= {
             timing.sub_of[source].id
             for source in filter(timing.waits_for_time, timing.sources)
@@ -78,7 +108,11 @@ class Dataflow:
         }
 
     def _is_in_order(self, source: SourceNode) -> bool:
-        """A chain of single tasks keeps the order of its input."""
+        """Whether the source reads a repartition topic that is written in order of time.
+
+        That is so if each sub-topology on the way has a single task, and none merges the topic with
+        other inputs or holds results back.
+        """
         timing, tasks = self.timing, self.topics.layout.tasks
         if source.writer is None or is_held_back(source):
             return False
@@ -91,49 +125,56 @@ class Dataflow:
 
 @dataclass(frozen=True, slots=True)
 class CommitSnapshot:
-    """What the application had committed at one moment, and the ends of its inputs after that."""
+    """One reading: the commits of all tasks, and the inputs' end offsets, fetched after them."""
 
     offsets: Offsets = field(default_factory=dict)
     times: Mapping[TaskId, TaskTimes] = field(default_factory=dict)
     ends: Offsets = field(default_factory=dict)
     wall_ms: int = 0
     idle: dict[TopicPartition, int] = field(default_factory=dict)
-    """The watermarks of the partitions that were idle. `Survey` fills it."""
+    """The watermarks of the partitions that were idle at this reading. `Survey` fills this in."""
 
     def of(self, task: TaskId) -> TaskTimes:
-        """What a task had committed."""
+        """Return the times that a task had committed, which are empty if it had no commit."""
         return self.times.get(task) or TaskTimes()
 
 
 class _Activity(IntEnum):
+    """Whether other inputs must wait for a partition. The least value is the busiest."""
+
     BUSY = 0
     STALLED = 1
-    """It gets records, but others must not wait for its time: its clock is wrong, or it is a table
-    whose time does not advance."""
+    """The partition gets records, but others must not wait for its time.
+
+    Either its clock is wrong, or it belongs to a table whose time does not advance.
+    """
     IDLE = 2
 
 
 class _Flow(NamedTuple):
-    """What may still arrive in a partition."""
+    """A partition's activity, and the bounds on the times of the records that it may still get."""
 
     activity: _Activity
     watermark: int = -1
     held: int = FOREVER
-    """Nothing earlier arrives; unless it is busy, only as long as no new input comes."""
+    """No record with an earlier time will arrive.
+
+    If the partition is not busy, that is true only until new input reaches the tasks upstream.
+    """
 
 
 class Readings(NamedTuple):
-    """The latest reading and two earlier ones, which are empty until the time has passed."""
+    """The latest reading and two earlier ones. An earlier one is empty until one is old enough."""
 
     now: CommitSnapshot
     aged: CommitSnapshot
-    """At least `source.idle.ms` old."""
+    """A reading that is at least `source.idle.ms` old. It shows which partitions are idle."""
     old: CommitSnapshot
-    """Old enough to show how fast a partition's time advances."""
+    """A reading that is a few seconds old. It shows how fast a partition's time advances."""
 
 
 class Skew(NamedTuple):
-    """The records of one input partition wait for another, whose timestamps are earlier."""
+    """A gap in event time: the records of partition `ahead` wait for partition `behind`."""
 
     ahead: TopicPartition
     behind: TopicPartition
@@ -142,7 +183,11 @@ class Skew(NamedTuple):
 
 
 class Survey:
-    """The watermarks that follow from the readings."""
+    """Computes every partition's watermark from one set of readings.
+
+    Each poll creates a new one. It also finds the inputs that delay results, and whether all input
+    is drained.
+    """
 
     def __init__(self, flow: Dataflow, readings: Readings, settings: Settings) -> None:
         self._flow, self._timing = flow, flow.timing
@@ -152,8 +197,11 @@ class Survey:
         inputs = [n for s, names in flow.partitions.items() if not s.writer for n in names]
         self._clocks = {name: self._committed(name, self._now).latest for name in inputs}
         self.wrong_clocks = {n: self._clocks[n] for n in inputs if self._has_wrong_clock(n)}
-        """What each of them shows, or -1 if it is ahead."""
-        # The backlog of a clock that runs ahead was believed until a little past the wall clock.
+        """The time of each input partition that has a wrong clock, or -1 if that is ahead.
+        """
+        # If a partition's clock runs ahead, its task accepts the timestamps of its backlog up to a
+        # little past the wall clock. While such a time is in the future, cap the watermarks that
+        # are passed to other tasks.
         early = (self._committed(n, self._now).time for n in inputs if self._clocks[n] < 0)
         self._ceiling = FOREVER
         if max(early, default=-1) > self._now.wall_ms:
@@ -168,7 +216,11 @@ class Survey:
         self._keep_timestamps = self._steps_that_keep_timestamps()
 
     def _steps_that_keep_timestamps(self) -> dict[TaskId, list[Node]]:
-        """By task, if it has had input and has yet to learn this from the others."""
+        """Return, for each task, the steps that other tasks have shown to keep timestamps.
+
+        A step is listed only for a task that has had input, but in which the step has had no
+        result.
+        """
         found: dict[TaskId, list[Node]] = {}
         for node, tasks in self._flow.restamping.items():
             name = EXACT + self._timing.restamping[node]
@@ -180,7 +232,7 @@ class Survey:
         return found
 
     def progress(self, name: TopicPartition) -> UpstreamProgress:
-        """What holds for a partition's records from its end on."""
+        """Return a partition's watermark, which is valid from its latest end offset on."""
         steps = self._keep_timestamps.get(self._flow.task_of[name], ())
         return self._progress(name)._replace(keep_timestamps=steps)
 
@@ -192,27 +244,36 @@ class Survey:
             return UpstreamProgress(watermark, idle=self._flow.peers[source] <= self._idle_sources)
         if activity is _Activity.BUSY:
             return UpstreamProgress(watermark, held)
-        # A table that has nothing new has all rows for the records that are there now.
+        # `free` marks the records of the task's inputs that need not wait for this topic. An idle
+        # table already has all rows for the records that exist now. Otherwise only the records that
+        # existed `source.idle.ms` ago are free.
         current = activity is _Activity.IDLE and source in self._timing.tables
         ends = (self._now if current else self._aged).ends
         free = {t: ends.get((t, n), 0) for t, n in self._flow.topics.inputs(task)}
         return UpstreamProgress(watermark, self._cap(name, self._aged), True, free)
 
     def _inputs_before(self, source: SourceNode) -> list[TopicPartition]:
-        """The input partitions for whose time a repartition topic waits."""
+        """Return the input partitions whose times a repartition topic's watermark waits for."""
         tables = set() if source in self._timing.tables else self._timing.tables
         inputs, partitions = ancestors([source]) - tables, self._flow.partitions
         return [n for s in partitions if s in inputs and not s.writer for n in partitions[s]]
 
     def stuck(self, source: SourceNode) -> TopicPartition | None:
-        """An input of a repartition topic that has unread records, and has made no progress."""
+        """Return an input that holds up a repartition topic, or None if there is none.
+
+        Such an input has unread records, and its committed offset has not moved since the `old`
+        reading.
+        """
         now, old = self._now, self._old
         names = self._inputs_before(source) if old.ends else ()
         found = (n for n in names if old.offsets.get(n, 0) == now.offsets.get(n, 0) < old.ends[n])
         return next(found, None)
 
     def skew(self, source: SourceNode) -> Skew | None:
-        """The largest among the inputs of a sorted topic. One with a backlog is not behind."""
+        """Return the largest gap in event time between the inputs of a sorted topic, or None.
+
+        An input that is idle or has a backlog does not count as being behind.
+        """
         flow, now, aged = self._flow, self._now, self._aged
         names = (name for name in self._inputs_before(source) if name not in self.wrong_clocks)
         times = {name: self._committed(name, now).time for name in names}
@@ -229,7 +290,7 @@ class Survey:
         return Skew(ahead, behind, times[ahead], times[behind])
 
     def is_drained(self) -> bool:
-        """Whether nothing more will happen until new input comes."""
+        """Whether the application will produce nothing more until new input arrives."""
         drained = [self._is_drained(name) for name in self._flow.task_of]
         return all(drained) and not self._keep_timestamps and self._ceiling == FOREVER
 
@@ -242,7 +303,7 @@ class Survey:
         return not timed or self._closes_idle or done.cap >= self._cap(name, self._now)
 
     def _cap(self, name: TopicPartition, reading: CommitSnapshot) -> int:
-        """How far the other inputs may take the watermark past an idle repartition topic."""
+        """Return how far a task's other inputs may advance its watermark past this idle topic."""
         topic, _ = name
         timing, source = self._timing, self._flow.source_of[topic]
         _, watermark, held = self._into(name)
@@ -257,9 +318,11 @@ class Survey:
         return reading.of(self._flow.task_of[name]).source(source)
 
     def _is_quiet(self, name: TopicPartition) -> bool:
+        """Whether the partition was fully committed `source.idle.ms` ago, and has not grown."""
         return bool(self._aged.ends) and self._aged.offsets.get(name, 0) >= self._now.ends[name]
 
     def _is_stalled(self, name: TopicPartition) -> bool:
+        """Whether the partition's offset has moved since the `aged` reading, but not its time."""
         now, aged = self._now, self._aged
         if not aged.ends or now.offsets.get(name, 0) <= aged.offsets.get(name, 0):
             return False
@@ -270,22 +333,27 @@ class Survey:
         if not (old.ends and self._aged.ends and self._committed(name, now).reported):
             return False
         if now.offsets.get(name, 0) < max(old.ends[name], old.offsets.get(name, 0) + 1):
-            return False  # It has a backlog, or it is idle.
+            return False  # it has a backlog, or it is idle
         if (clock := self._clocks[name]) < 0:
             return True
         before = self._committed(name, old).latest
         if clock - before > 2 * (now.wall_ms - old.wall_ms):
-            return False  # Its producer is catching up.
+            return False  # its producer is catching up
         topic, _ = name
         own = max(clock, before)
         others = [self._clocks[n] for n in self._flow.partitions[self._flow.source_of[topic]]]
         ahead = [other for other in others if other > own + far]
         alike = max(sum(abs(other - own) <= far for other in others), 1)
-        # The wall clock breaks a tie.
+        # The clock is wrong if more partitions are far ahead of it than agree with it. The wall
+        # clock breaks a tie.
         return len(ahead) + (max(ahead, default=-1) >= now.wall_ms - far) > alike
 
     def _shared_time(self, source: SourceNode) -> int:
-        """The watermark of the input partitions whose time an idle partition of it follows."""
+        """Return the watermark to which an idle partition of this source is lifted.
+
+        It is the least time of the busy partitions of the source and of its `peers`. It never
+        exceeds the largest time that any of their partitions had reached `source.idle.ms` ago.
+        """
         if source not in self._shared:
             sources = [*self._flow.peers[source], *[source] * (source.writer is None)]
             names = [name for each in sources for name in self._flow.partitions[each]]
@@ -296,6 +364,7 @@ class Survey:
         return self._shared[source]
 
     def _into(self, name: TopicPartition) -> _Flow:
+        """Return the activity and watermark of the records that flow into a partition."""
         topic, _ = name
         source = self._flow.source_of[topic]
         if source.writer is not None:
@@ -314,18 +383,28 @@ class Survey:
         return flow
 
     def _follows_others(self, name: TopicPartition, source: SourceNode) -> bool:
-        """A slow clock keeps its own time, unless other tasks wait for it or it has gone back."""
+        """Whether a partition with a wrong clock follows the other partitions, as an idle one does.
+
+        A clock that is ahead always follows. One that is behind keeps its own time, unless other
+        tasks wait for it or it has jumped back.
+        """
         if name not in self.wrong_clocks or source in self._timing.tables:
             return False
         gone_back = self._committed(name, self._now).behind > self._far_ms
         return gone_back or self.wrong_clocks[name] < 0 or source in self._flow.awaited
 
     def _out_of(self, name: TopicPartition) -> _Flow:
-        """As `_into`, but busy until its task has committed all that follows from that."""
+        """Return a partition's flow as it appears downstream of the task that reads it.
+
+        That is the result of `_into` once the task has committed all its records and its watermark.
+        Until then the partition counts as busy.
+        """
         flow, done = self._into(name), self._committed(name, self._now)
         ends = (self._aged if flow.activity is _Activity.STALLED else self._now).ends
         wanted = flow.watermark
-        if self._closes_idle:  # The wall clock keeps moving the watermark.
+        # With `window.idle.close.ms` the wall clock keeps moving the watermark, so compare with an
+        # earlier one.
+        if self._closes_idle:
             wanted = min(wanted, self._aged.idle.get(name, FOREVER))
         read = max(done.read, self._now.offsets.get(name, 0))
         follows = done.reported and self._flow.task_of[name].subtopology in self._flow.watched
@@ -334,6 +413,7 @@ class Survey:
         return _Flow(_Activity.BUSY)
 
     def _written(self, sink: SinkNode) -> _Flow:
+        """Return the flow into a repartition topic, combined from all the tasks that write it."""
         if sink in self._topics:
             return self._topics[sink]
         flow, topic, sub = self._flow, self._timing.topic(sink), self._timing.sub_of[sink].id

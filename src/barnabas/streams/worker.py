@@ -1,8 +1,45 @@
-"""The processing loop of one process: what Java calls a stream thread. It runs on any `Ports`.
+"""The processing loop of one process, which Java calls a stream thread. It runs on any `Ports`.
 
-One coroutine applies assignments, restores, processes and commits, so none of these overlap. There
-is one way to recover from anything: drop what was not committed, start a new producer, and go on
-from the committed offsets after replaying the tails of the changelogs.
+One coroutine applies assignments, restores, processes and commits, so none of these overlap. Each
+iteration (`_turn`) first handles errors and rebalances, then restores a little, processes for about
+`SLICE_MS`, and commits if that is due. These fields decide what an iteration does:
+
+| State        Field                    The worker
+| -----------  -----------------------  ------------------------------------------------------
+| rebalancing  not `rebalancer.stable`  restores stores, but processes no records
+| processing   `rebalancer.stable`      restores, processes and commits
+| paused       `paused`                 restores and commits, but processes no records
+| rolled back  `_dirty`                 starts a new producer before it does anything else
+| stopping     `stopping`               waits for any rebalance to end, commits, and returns
+
+There is one way to recover from an error, a *rollback*: discard all uncommitted work, start a new
+producer, replay the changelogs from the stores' checkpoints, and resume at the committed offsets.
+The worker stops if the error is not recoverable, or if failures continue for `task.timeout.ms`
+without a commit.
+
+A commit (`_commit`) covers all running tasks. Each first flushes its caches and sends its output.
+The remaining steps depend on the guarantee:
+
+| With transactions                               Without transactions
+| ----------------------------------------------  ----------------------------------------------
+| 1. Send the offsets' copy to the manifest.      1. Wait until the results are written.
+| 2. Wait until all records are written.          2. Send the changelog records, and wait again.
+| 3. Add the offsets, and commit the transaction. 3. Commit the offsets.
+|                                                 4. Send the offsets' copy to the manifest.
+| 4. Write the stores to disk.                    5. Write the stores to disk.
+
+The manifest is a topic that keeps a copy of the offsets, in case the group loses them (see
+`deployment/manifest.py`). The order of the steps keeps these invariants:
+
+- Offsets are committed only after all output for their records is written, so nothing is lost.
+  Without transactions, a crash before step 3 repeats the records since the previous commit.
+- Results are written no later than the changelog records. Otherwise a crash could keep the removal
+  of a buffered record from its store, and lose the result that was made from it.
+- The disk gets only committed state, together with its changelog offset. So a crash needs no wipe
+  of the stores, only a replay of the changelogs from that offset.
+- Every commit carries the generation in which the tasks were assigned, so the broker fences a
+  process that has lost them. A fenced transaction causes a rollback. Without transactions, offsets
+  that are refused during a rebalance are kept for the next commit.
 """
 
 from __future__ import annotations
@@ -58,7 +95,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 TICK_MS: Final = 100
-"""The longest sleep of the loop, and so the precision of wall-clock punctuation."""
+"""The longest time that the worker sleeps, and so the precision of wall-clock punctuation."""
 WATCH_MS: Final = 30_000
 LOGIN_WATCH_MS: Final = 500
 LAST_OUTPUT_MS: Final = 10_000
@@ -73,7 +110,7 @@ class WorkerOptions:
     """The identity and callbacks of one process."""
 
     instance: str
-    """The same for all processes of one `KafkaStreams`."""
+    """The id of the `KafkaStreams` instance. All processes of an instance share it."""
     index: int = 0
     endpoint: str | None = None
     on_restore: Callable[[RestoreProgress], object] | None = None
@@ -81,7 +118,10 @@ class WorkerOptions:
 
 
 class Worker:
-    """Call `start`, then `run`, and `close` in any case."""
+    """Runs the tasks of one process.
+
+    Call `start` and then `run`. Always call `close` afterwards, even if one of them raised.
+    """
 
     def __init__(
         self,
@@ -116,7 +156,8 @@ class Worker:
         self.rebalancer: Rebalancer | None = None
         self.paused = self.stopping = False
         self.running = False
-        """Whether no rebalance is under way and all active tasks are restored."""
+        """Whether no rebalance is in progress, and all active tasks and global stores are restored.
+        """
         self.login_refused = False
         self._connections_checked: tuple[int, ...] = ()
         self.commits = self.commit_ms = self.rollbacks = 0
@@ -125,12 +166,17 @@ class Worker:
         self._warming: set[TaskId] = set()
         self._dirty = False
         self._failing: tuple[int, int] | None = None
-        """When the failures without a commit between them began, and when the last one was."""
+        """The times of the first and the latest failure since the last commit, if any.
+        """
         self._committed_ms = self._assigned_ms = self._clock.monotonic_ms()
         self._first_commit = True
 
     def _assemble(self, plan: TopologyPlan) -> None:
-        """Make the parts that depend on the plan, whose names are only final after the verdict."""
+        """Create the components that depend on the plan.
+
+        This runs a second time if the deployment check changes the plan, as when it restores
+        deployed names.
+        """
         settings, directory = self.settings, self._directory
         self.plan, directory.stored_names = plan, plan.stored_names
         self.collector = RecordCollector(self._ports, plan, settings, self._admin, self.process_id)
@@ -159,7 +205,8 @@ class Worker:
         Timing(self.plan, sorts=self._config.max_task_idle_ms >= 0).check()
         try:
             await self._cluster.any_connection()
-            await self._open_collector()  # First, to end the transaction that a crash left open.
+            # Open the producer first, to end any transaction that a crash left open.
+            await self._open_collector()
             topics = await self._deploy()
             await self.global_state.start(topics)
         except (ClientError, KafkaError, AdminError) as error:
@@ -174,7 +221,8 @@ class Worker:
         self.rebalancer = Rebalancer(
             self._config, identity, self.tasks, self._deployer, topics, self._news.set
         )
-        # A static member that is restarted after a crash need not wait for its old session to end.
+        # Always join as a static member. After a crash, the restarted process then need not wait
+        # for its old session to expire.
         group = self.settings.main.consumer.membership(self.plan.application_id)
         given = group.group_instance_id
         instance_id = f"{given}-{self.options.index + 1}" if given else self.process_id
@@ -202,7 +250,10 @@ class Worker:
         return topics
 
     def _check_local_shapes(self, survey: Survey) -> None:
-        """Only the directory knows stores that have no changelog, or no manifest yet."""
+        """Check the shapes of those stores that only the state directory has a record of.
+
+        These are the stores without a changelog, or all stores if there is no manifest yet.
+        """
         shapes = _store_shapes(survey.plan, {name: t.id.hex() for name, t in survey.found.items()})
         self._directory.check_shapes({n: s for n, s in shapes.items() if survey.first or not s[1]})
 
@@ -228,6 +279,8 @@ class Worker:
         _log.info(SUBTRACTION_ADVICE)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a background coroutine. If it raises, the application stops with that error."""
+
         def ended(task: asyncio.Task[None]) -> None:
             error = None if task.cancelled() else task.exception()
             if isinstance(error, Exception) and self.rebalancer is not None:
@@ -260,14 +313,14 @@ class Worker:
                 await self._failed(error)
 
     async def _finish(self, rebalancer: Rebalancer) -> bool:
-        """Commit for the last time. False if that has to wait for the end of a rebalance."""
+        """Make the final commit. Return False if it has to wait for a rebalance to end."""
         if self._dirty or rebalancer.evicted or not self.tasks.in_state(TaskState.RUNNING):
             return True
         return rebalancer.stable and await self._commit(rebalancer)
 
     async def close(self) -> None:
-        """Abort what is open, release the stores, leave the group, and disconnect."""
-        async with AsyncExitStack() as steps:  # run from the last to the first
+        """Abort any open transaction, release the stores, leave the group, and disconnect."""
+        async with AsyncExitStack() as steps:  # the steps run in reverse order
             steps.push_async_callback(self._cluster.close)
             steps.callback(self._coordinator.forget)
             for reader in self._readers:
@@ -285,6 +338,7 @@ class Worker:
     # -- the loop --
 
     async def _turn(self, rebalancer: Rebalancer) -> None:
+        """Run one iteration of the processing loop, then sleep if there was nothing to do."""
         self._news.clear()
         if rebalancer.error is not None:
             raise _fatal(rebalancer.error)
@@ -317,7 +371,11 @@ class Worker:
             timer.cancel()
 
     async def _check_history(self) -> None:
-        """A rollback of the brokers' disks breaks all connections, so look for one after each new one."""
+        """Raise `RollbackNeeded` if the brokers have restarted on older copies of their disks.
+
+        Such a restart breaks all connections, so the check runs only after a new connection has
+        been opened.
+        """
         clients = (self._cluster, self.collector, self.context.inputs, self.context.changelogs)
         opened = tuple(each.connections_opened for each in clients)
         if opened == self._connections_checked:
@@ -341,7 +399,11 @@ class Worker:
         return left if 0 < left < TICK_MS else TICK_MS
 
     async def _process(self) -> bool:
-        """Give tasks their turn, in a circle, for about one slice."""
+        """Let the running tasks process in round-robin order, for about `SLICE_MS` in all.
+
+        The next call continues with the tasks that were not reached. Returns whether there may be
+        more work.
+        """
         self.context.inputs.poll()
         await self.tasks.reset_lost_inputs()
         resumed = bool(self._turns)
@@ -385,7 +447,10 @@ class Worker:
             raise RollbackNeeded("a global topic has new partitions")
 
     def _probe(self, rebalancer: Rebalancer) -> None:
-        """Ask for the tasks that were warming up here, as soon as one is ready."""
+        """Trigger a rebalance when a warm-up task has caught up, so that it can become active here.
+
+        A rebalance is also triggered after `probing.rebalance.interval.ms`.
+        """
         if not self._warming or rebalancer.rebalancing:
             return
         waited = self._clock.monotonic_ms() - self._assigned_ms
@@ -398,7 +463,8 @@ class Worker:
 
     def _commit_due(self) -> bool:
         running = self.tasks.in_state(TaskState.RUNNING)
-        # The first results should not wait for a long interval.
+        # Unless `commit.interval.ms` is set, commit right after the first records, so that the
+        # first results do not wait for a whole interval.
         interval = self._config.commit_interval(behind=any(task.has_input for task in running))
         if self._config.stop_when_drained:
             interval = min(interval, MAX_COMMIT_INTERVAL_MS)
@@ -413,7 +479,10 @@ class Worker:
         )
 
     async def _commit(self, rebalancer: Rebalancer, *, skip: str | None = None) -> bool:
-        """Commit all running tasks. False if the offsets have to wait for the next commit."""
+        """Commit all running tasks except `skip`, as the module's docstring describes.
+
+        Returns False if a rebalance prevented the commit. The work is then kept for the next one.
+        """
         began, group = self._clock.monotonic_ms(), rebalancer.group
         if group.generation_id < 0:  # a commit without a generation would not be fenced
             return False
@@ -435,9 +504,12 @@ class Worker:
             await self.collector.commit_transaction(offsets, group)
         elif offsets:
             done = await self._commit_offsets(rebalancer, offsets)
-            if done:  # Afterwards, so that the copy is never ahead of the state.
+            # Send the copy only now, so that it is never ahead of the committed state.
+            if done:
                 await self.collector.send(positions, _refuse_position)
-        if done:  # A store must keep the windows that a replay from the committed offsets needs.
+        # Write the stores only if the offsets are committed. A replay from the older offsets may
+        # need windows that have expired since.
+        if done:
             for task in running:
                 task.commit_stores()
         self._committed_ms = self._clock.monotonic_ms()
@@ -470,7 +542,10 @@ class Worker:
         return await self._cluster.retrying(attempt)
 
     def _refused(self, code: ErrorCode) -> None:
-        """Do not wait for the next heartbeat to learn that the group has gone on without us."""
+        """If a commit shows that the group has evicted this member, tell the member immediately.
+
+        Otherwise it would find out only at its next heartbeat.
+        """
         rebalancer = self.rebalancer
         if rebalancer is not None and code == ErrorCode.UNKNOWN_MEMBER_ID:
             rebalancer.member.feed(CommitAnswered(code, rebalancer.group.generation_id))
@@ -478,7 +553,10 @@ class Worker:
     # -- failures --
 
     async def _failed(self, error: Exception) -> None:
-        """Prepare a rollback, or raise."""
+        """Roll the tasks back after a recoverable error. Raise for any other error.
+
+        It also raises once failures have continued for `task.timeout.ms` without a commit.
+        """
         if not is_recoverable(error):
             raise _fatal(error)
         now, limit = self._clock.monotonic_ms(), self._config.task_timeout_ms
@@ -507,8 +585,11 @@ class Worker:
         self._dirty = False
 
     async def _send_last_output(self, error: RecordError) -> None:
-        """A record stops the application. Write its dead letter, and without transactions the
-        results before it, and commit the other tasks."""
+        """Save what can be saved when a failed record is about to stop the application.
+
+        The record is written to the dead-letter topic, if there is one. Without transactions, the
+        task's earlier results are also sent, and the other tasks are committed.
+        """
         failed = next(
             (t for t in self.tasks.tasks.values() if str(t.id) == error.context.task_id), None
         )
@@ -530,7 +611,7 @@ class Worker:
     # -- in the background --
 
     async def _watch_topics(self, rebalancer: Rebalancer) -> None:
-        """Begin a rebalance when topics or partitions have come or gone."""
+        """Trigger a rebalance when the application's topics or their partition counts change."""
         interval = max(min(WATCH_MS, self.settings.admin.metadata_max_age_ms), TICK_MS)
         while True:
             await self._clock.sleep(interval)
@@ -542,12 +623,16 @@ class Worker:
             except (ClientError, KafkaError):
                 continue
             except StreamsError:
-                changed = True  # the leader looks again, and tells every member
+                changed = True  # the leader will check again, and report the error to all
             if changed:
                 rebalancer.member.rejoin("the application's topics have changed")
 
     async def _watch_logins(self) -> None:
-        """Apart from the loop, which may be waiting in a commit for as long as logins fail."""
+        """Keep `login_refused` up to date.
+
+        This runs in the background, because the processing loop may wait in a commit for as long as
+        logins fail.
+        """
         while True:
             await self._clock.sleep(LOGIN_WATCH_MS)
             refused = self._cluster.login_error is not None or self.collector.login_refused
@@ -558,7 +643,10 @@ class Worker:
                     self.options.on_turn()
 
     async def _monitor_offsets(self) -> None:
-        """Without a response windows stay open, so a failed look is only repeated."""
+        """Poll the offsets for watermarks, and stop the worker for `stop.when.drained`.
+
+        A failed poll only keeps windows open for longer, so it is simply repeated.
+        """
         monitor = OffsetMonitor(self.context, self._cluster, self._admin, self.tasks)
         while not monitor.drained:
             await self._clock.sleep(POLL_MS)
@@ -581,7 +669,7 @@ class Worker:
                 _log.warning("Cannot purge internal topics: %s", error)
 
     async def _sample_stores(self) -> None:
-        """Until the stores have enough keys to show which hash places them."""
+        """Sample the changelogs until they show which hash partitions each store's keys."""
         pause_ms, undecided = 1_000, True
         while undecided:
             await self._clock.sleep(pause_ms)
@@ -591,6 +679,7 @@ class Worker:
 
 
 def _store_shapes(plan: TopologyPlan, topic_ids: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Return each store's fingerprint and its changelog's topic id, which is empty if unlogged."""
     return {
         plan.stored_name(name): (spec.fingerprint, topic_ids.get(log.name, "") if log else "")
         for sub in plan.subtopologies.values()
@@ -604,6 +693,7 @@ def _refuse_position(_batch: object, _index: int, error: Exception) -> None:
 
 
 def _subtracts(plan: TopologyPlan) -> bool:
+    """Whether the topology regroups a table, and so subtracts old rows from aggregates."""
     nodes = (node for sub in plan.subtopologies.values() for node in sub.nodes)
     return any(isinstance(node, SinkNode) and node.subtracts for node in nodes)
 

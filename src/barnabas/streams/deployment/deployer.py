@@ -1,7 +1,8 @@
 """Deploys a topology: compares it with the manifest, prepares its topics, and records it.
 
-Every instance gets the verdict at its start. Only the group's leader replaces a manifest, at a time
-when no other topology has tasks, so an instance that never runs leaves no trace in it.
+Every instance runs the comparison when it starts. Only the group's leader replaces the topology in
+an existing manifest, and only while no other topology has tasks. So an instance that never gets to
+run leaves no trace of its topology there.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ _log = logging.getLogger("barnabas.streams")
 
 
 class Deployer:
-    """Methods raise `TopologyError` for a refusal, and the client's errors."""
+    """Runs the deployment checks for one process, and keeps the current manifest.
+
+    Methods raise `TopologyError` if the deployment is refused, and may raise the client's errors.
+    """
 
     def __init__(
         self,
@@ -50,9 +54,10 @@ class Deployer:
     ) -> None:
         self.access = access
         self.plan = plan
-        """With the deployed names, after `start` or `check`."""
+        """The topology's plan. After `start` or `check`, its parts have their deployed names."""
         self.manifest = Manifest()
-        """As last read. Without a `home` the application may not write one."""
+        """The current manifest. Its `home` is empty if the application may not write one.
+        """
         self._had_changelog = had_changelog
         self._topic = ManifestTopic(access)
         self._input_ids: dict[str, str] = {}
@@ -70,7 +75,8 @@ class Deployer:
         cluster = self.access.cluster
         survey = await cluster.retrying(attempt)
         if survey.lacks_topics or (survey.first and survey.verdict.refusals):
-            await cluster.ports.clock.sleep(PROPAGATION_MS)  # Another instance may be making them.
+            # Another instance may be creating the topics right now, so wait and check again.
+            await cluster.ports.clock.sleep(PROPAGATION_MS)
             survey = await cluster.retrying(attempt)
         return survey
 
@@ -83,7 +89,7 @@ class Deployer:
                 _log.warning("%s", warning)
 
     async def check(self) -> Verdict:
-        """The verdict that a start would get. Changes nothing."""
+        """Return the refusals and warnings that a start would get, without changing anything."""
         try:
             Timing(self.plan, sorts=self.access.settings.streams.max_task_idle_ms >= 0).check()
             await current_topics(self.access.cluster, self.plan)
@@ -106,7 +112,10 @@ class Deployer:
         return survey.verdict
 
     async def start(self, check_local: Callable[[Survey], None]) -> Topics:
-        """Creates nothing unless the verdict, and `check_local`, allow the start."""
+        """Check the topology at an instance's start, and create and configure its topics.
+
+        Nothing is created if the comparison refuses the start, or if `check_local` raises.
+        """
         await self.access.cluster.retrying(lambda: current_topics(self.access.cluster, self.plan))
         survey = await self._survey(rename=True)
         self.plan = survey.plan
@@ -116,7 +125,7 @@ class Deployer:
         return await self._apply(survey, leads=False)
 
     async def deploy(self) -> Topics:
-        """As the leader, before tasks are assigned."""
+        """As the group's leader, check and record the topology before its tasks are assigned."""
         survey = await self._survey(rename=False)
         self._enforce(survey.verdict)
         return await self._apply(survey, leads=True)
@@ -155,7 +164,8 @@ class Deployer:
             return
         self.manifest = manifest = replace(manifest, home=home.id)
         if not leads and not survey.first and (stored := survey.stored) is not None:
-            # Corrected configs no longer show what retention did, so this cannot wait for the leader.
+            # Record what retention has deleted, without waiting for the leader. This instance has
+            # corrected the configs, so the leader could no longer see it.
             seen = {
                 name: replace(old, configs=new.configs, expired_before_ms=new.expired_before_ms)
                 for name, old in stored.topics.items()
@@ -179,7 +189,10 @@ class Deployer:
         inputs: Sequence[TopicPartition],
         committed: Mapping[TopicPartition, OffsetAndMetadata],
     ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Where tasks read on, given the group's offsets. Leaves out partitions that are new."""
+        """Return the offsets at which tasks resume: `committed`, corrected from the manifest.
+
+        Partitions that have no offset in either place are left out.
+        """
         if not inputs:
             return {}
         if self.manifest.home:
@@ -196,7 +209,7 @@ class Deployer:
         return found
 
     def positions(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> OutputBatch:
-        """The manifest's records for a commit."""
+        """Return the records that copy a commit's offsets to the manifest's topic."""
         epoch, home = self.manifest.epoch, self.manifest.home
         return self._topic.batch(
             InputPosition(

@@ -1,7 +1,11 @@
-"""The records of the topic `<application.id>-streams-manifest`, as JSON. Pure.
+"""The JSON records of the topic `<application.id>-streams-manifest`. Pure.
 
-Partition 0 has the `Manifest`. Partition 1 has an `InputPosition` for each input partition, written
-with every commit. They are apart so that reading the manifest never waits for a transaction.
+Partition 0 holds the `Manifest`, which describes the deployed topology. Partition 1 holds an
+`InputPosition` for each input partition: a copy of its committed offset, written with every commit.
+The partitions are separate so that reading the manifest never waits for an open transaction.
+
+A store's *closed bound* is the event time up to which its contents are final or have expired. Tasks
+commit these bounds in the metadata of their offsets.
 """
 
 from __future__ import annotations
@@ -17,89 +21,104 @@ REPARTITION: Final = "repartition"
 
 
 class Part(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A store or a repartition topic, and what feeds it. Code appears only as hashes."""
+    """Describes a store or a repartition topic, and what feeds it. Code appears only as hashes."""
 
     name: str
     topic: str
     """The changelog or the repartition topic. Empty for a store without logging."""
     role: str
-    """Such as "count", "table" or `REPARTITION`."""
+    """The kind of step that fills the part, such as "count" or "table", or else `REPARTITION`."""
     generated: bool = False
-    """Whether its name has a number, which changes when a step is added."""
+    """Whether the name was generated. It then has a number that changes when a step is added."""
     shape: str = ""
     windows: str = ""
     key_serde: str = ""
     value_serde: str = ""
     inputs: tuple[str, ...] = ()
-    """The topics and /patterns/ whose records reach it."""
+    """The input topics and /patterns/ whose records reach this part."""
     outputs: tuple[str, ...] = ()
-    """The topics that its results reach."""
+    """The output topics that this part's results reach."""
     task_inputs: tuple[str, ...] = ()
-    """What the tasks of a store read. Its closed bounds are committed with those offsets."""
+    """The topics that a store's tasks read. Its closed bounds are committed with their offsets."""
     feeds: tuple[str, ...] = ()
-    """The stores that a repartition topic fills."""
+    """For a repartition topic, the stores that it fills."""
     repartitioned: bool = False
-    """Whether repartition topics place all its keys, by murmur2."""
+    """Whether all the store's records come through repartition topics that partition by murmur2."""
     holds_rows: bool = False
-    """Whether it is a table or computed from one, so that a repeated row changes nothing."""
+    """Whether the store is a table or is derived from one, so that a repeated row changes nothing.
+    """
     functions: tuple[str, ...] | None = None
-    """`role:hash` of each step before it, and last of its own. None if the manifest is older than
-    these hashes: its code then cannot be compared."""
+    """`role:hash` for each step upstream of the part, and finally for the part's own step.
+
+    None if the manifest was written before these hashes existed. The code then cannot be compared.
+    """
     persistent: bool | None = None
     retired_at: int | None = None
-    """If it is no longer deployed: the sum of the positions of its inputs at that time."""
+    """For a part that was removed from the topology, the sum of its inputs' offsets at that time.
+    """
 
     @property
     def is_store(self) -> bool:
-        """False for a repartition topic."""
+        """Whether this part is a store, and not a repartition topic."""
         return self.role != REPARTITION
 
 
 class TopicRecord(Struct, frozen=True, omit_defaults=True):
-    """An input or internal topic, as last seen."""
+    """An input or internal topic, as it was at the last deployment."""
 
     id: str
     partitions: int
-    """How many are in use."""
+    """The number of partitions that the application uses."""
     starts: tuple[int, ...] = ()
-    """Where the application began to read. Other partitions are read from their beginning."""
+    """The offset at which the application began to read each partition.
+
+    A partition that is not listed is read from its beginning.
+    """
     configs: dict[str, str] = field(default_factory=dict)
     expired_before_ms: int = -1
     """The broker's retention may have deleted changelog records with an earlier timestamp."""
 
 
 class Manifest(Struct, frozen=True):
-    """The deployed topology. It keeps retired parts for as long as their topics exist."""
+    """The deployed topology. It also lists removed parts, for as long as their topics exist."""
 
     version: int = VERSION
     epoch: int = 0
-    """Rises when another tool resets the application. Older positions then mean nothing."""
+    """Increases when another tool resets the application. Positions of older epochs are ignored."""
     home: str = ""
-    """The id of the topic that this was written to. A restored or mirrored topic has another."""
+    """The id of the manifest topic to which this was written.
+
+    If the topic's id is different now, the topic has been restored or mirrored.
+    """
     restored: bool = False
     """Whether the group's offsets may still be ahead of state that came from a backup."""
     sources: tuple[str, ...] = ()
     parts: tuple[Part, ...] = ()
     topics: dict[str, TopicRecord] = field(default_factory=dict)
     earlier: tuple[str, ...] = ()
-    """A digest of each recent deployment, by which a rollback is recognized."""
+    """A digest of the stores of each recent deployment, to recognise a return to an earlier one."""
     filters: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """For each output topic and store: the table filters that every deployment had before it."""
+    """For each output topic and store, the table filters upstream of it in every deployment so far.
+    """
 
     def start(self, topic: str, partition: int) -> int:
-        """Where the application began to read a partition."""
+        """Return the offset at which the application began to read a partition."""
         starts = self.topics[topic].starts if topic in self.topics else ()
         return starts[partition] if partition < len(starts) else 0
 
 
 class InputPosition(Struct, frozen=True, array_like=True):
-    """How much of an input partition the state contains. `epoch` and `home` are the manifest's."""
+    """A copy of an input partition's committed offset: the state contains all records before it.
+
+    `epoch` and `home` are those of the manifest at the time of the commit.
+    """
 
     topic: str
     partition: int
     topic_id: str
     offset: int
     metadata: str
-    """As committed with the offset: the watermark and the closed bounds."""
+    """The metadata that was committed with the offset, which has the watermark and closed bounds.
+    """
     epoch: int
     home: str

@@ -27,7 +27,11 @@ T = TypeVar("T")
 
 
 class ManifestTopic:
-    """Methods raise `TopologyError` for a record that cannot be read, and the client's errors."""
+    """The manifest topic of one application.
+
+    Methods raise `TopologyError` for a record that cannot be decoded, and may raise the client's
+    errors.
+    """
 
     def __init__(self, access: MetadataAccess, application_id: str = "") -> None:
         self._cluster = access.cluster
@@ -35,6 +39,7 @@ class ManifestTopic:
         self.name = (application_id or access.settings.streams.application_id) + MANIFEST_SUFFIX
 
     async def _latest(self, partition: int, kind: type[T]) -> list[T]:
+        """Read a whole partition, and return the latest value of each key."""
         values: dict[bytes | None, bytes | None] = {}
         await scan(
             self._cluster,
@@ -54,7 +59,7 @@ class ManifestTopic:
         )
 
     async def manifest(self) -> Manifest | None:
-        """None if none was written yet."""
+        """Return the stored manifest, or None if none has been written yet."""
         response = await self._cluster.retrying(lambda: self._cluster.refresh([self.name]))
         if not any(topic.partitions for topic in response.topics):
             return None
@@ -64,12 +69,12 @@ class ManifestTopic:
         return found
 
     async def positions(self, epoch: int) -> dict[TopicPartition, InputPosition]:
-        """Waits for commits that are under way."""
+        """Return the stored input positions of this epoch. Waits for commits in progress."""
         found = await self._latest(POSITIONS_PARTITION, InputPosition)
         return {(each.topic, each.partition): each for each in found if each.epoch == epoch}
 
     def batch(self, positions: Iterable[InputPosition]) -> OutputBatch:
-        """The records for these positions."""
+        """Encode positions as records for the manifest topic."""
         batch, now = (
             OutputBatch(self.name, POSITIONS_PARTITION),
             self._cluster.ports.clock.wall_ms(),
@@ -79,7 +84,7 @@ class ManifestTopic:
         return batch
 
     async def write(self, manifest: Manifest, positions: Iterable[InputPosition]) -> None:
-        """The positions first, so that a manifest is never without them."""
+        """Write the positions and then the manifest, so that it is never stored without them."""
         document = OutputBatch(self.name, MANIFEST_PARTITION)
         document.append(b"manifest", msgspec.json.encode(manifest), 0)
         sender = Sender(self._cluster)

@@ -1,7 +1,8 @@
-"""Which internal topics belong to an application.
+"""Finds out which internal topics belong to an application.
 
-Its manifest lists them. Without one only their names are left, and those can mislead:
-`shop-eu-n-changelog` is the store `eu-n` of `shop`, or the store `n` of `shop-eu`.
+The application's manifest lists them. Without a manifest only the topics' names can tell, and names
+are ambiguous: `shop-eu-n-changelog` could be the store `eu-n` of `shop`, or the store `n` of
+`shop-eu`.
 """
 
 from __future__ import annotations
@@ -23,18 +24,21 @@ _INTERNAL: Final = re.compile(
     r"|(KTABLE-FK-JOIN)-SUBSCRIPTION-(REGISTRATION|RESPONSE)-[0-9]+-topic"
 )
 _UNAMBIGUOUS: Final = re.compile(r"[^-]+|(COGROUPKSTREAM|KSTREAM|KTABLE)-.*")
-"""Names of stores and steps that cannot begin with the rest of a longer application id."""
+"""Matches the store and step names that cannot contain part of a longer application id."""
 
 
 class Ownership(NamedTuple):
-    """Topics that are known to be another application's are in neither list."""
+    """The internal topics that an application certainly owns, and those that it may own.
+
+    Topics that are known to belong to another application are in neither list.
+    """
 
     own: list[str]
     doubtful: list[str]
 
 
 async def readable_manifest(access: MetadataAccess, application_id: str) -> Manifest | None:
-    """None also if it cannot be read."""
+    """Return an application's manifest, or None if it is missing, invalid or not permitted."""
     try:
         return await ManifestTopic(access, application_id).manifest()
     except (TopologyError, ClientError, KafkaError) as error:
@@ -49,9 +53,13 @@ async def ownership(
     existing: Iterable[str],
     read: Collection[str],
 ) -> Ownership:
-    """`existing` are the cluster's topics, and `read` those in which the group has offsets."""
+    """Decide which of the `existing` topics are internal topics of this application.
+
+    `read` are the topics in which its group has committed offsets.
+    """
     application, topics = access.settings.streams.application_id, sorted(existing)
-    # A part without a shape was taken over for its name alone, when the manifest was first written.
+    # A part without a shape was adopted for its name alone when the manifest was first written, so
+    # its owner is still in doubt.
     listed = {part.topic: bool(part.shape) for part in manifest.parts} if manifest else None
     found = Ownership([topic for topic in topics if listed and listed.get(topic)], [])
     names = {
@@ -77,7 +85,7 @@ async def ownership(
 
 
 async def _claims(access: MetadataAccess, other: str, topics: list[str]) -> dict[str, bool]:
-    """Those of the topics that another application may own, with True where it does."""
+    """Return those of `topics` that the application `other` may own, with True where it does."""
     if len(other) > len(access.settings.streams.application_id):
         return dict.fromkeys(topics, True)
     if manifest := await readable_manifest(access, other):

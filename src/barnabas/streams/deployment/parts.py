@@ -1,4 +1,4 @@
-"""Describes the stores and repartition topics of a plan, for the manifest."""
+"""Describes a plan's stores and repartition topics (its *parts*), for the manifest."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _FOLDS: Final = ("sum", "mean", "min", "max", "collect", "count", "aggregate")
 
 
 def digest(texts: Iterable[str]) -> str:
-    """A short hash that does not depend on the order."""
+    """Return a short hash of the texts, which does not depend on their order."""
     return hashlib.sha256(ascii(sorted(texts)).encode()).hexdigest()[:10]
 
 
@@ -50,7 +50,7 @@ def is_fold(role: str) -> bool:
 
 
 def _code(node: Node, config: TaskConfig) -> str:
-    """`role:hash`, or empty for a step that decides nothing about the records behind it."""
+    """Return a step's `role:hash`, or "" if it has no function that affects downstream records."""
     if isinstance(node, ProcessorNode):
         role, function, _ = node.meaning
     elif isinstance(node, SourceNode) and node.writer is None:
@@ -63,7 +63,7 @@ def _code(node: Node, config: TaskConfig) -> str:
 
 
 def _functions(nodes: list[Node], config: TaskConfig) -> tuple[str, ...]:
-    """Those of these nodes and all before them, in the order in which records pass them."""
+    """Return the `role:hash` of these nodes and all upstream ones, in processing order."""
     found: dict[Node, None] = {}
     pending = [(node, False) for node in reversed(nodes)]
     while pending:
@@ -74,13 +74,14 @@ def _functions(nodes: list[Node], config: TaskConfig) -> tuple[str, ...]:
             other = getattr(node, "writer", None) or getattr(node, "looks_up", None)
             before = [*node.parents, *filter(None, [other])]
             pending += [(node, True), *((each, False) for each in reversed(before))]
-    # The stores of a join hold its inputs, whatever its joiner makes of them.
+    # Leave out a join's own joiner. The join's stores hold its inputs, which the joiner does not
+    # affect.
     joins = [node for node in _processors(nodes) if node.meaning.role == "join"]
     return tuple(filter(None, (_code(node, config) for node in found if node not in joins)))
 
 
 def _serde(serde: object, default: object) -> str:
-    """Empty for raw bytes and for users' serdes, whose format is not known."""
+    """Return a serde's class name, or "" for raw bytes and users' serdes, of unknown format."""
     if isinstance(serde, WrappingSerde):
         return _serde(serde.inner, default)
     kind = type(default if serde is None else serde)
@@ -89,7 +90,10 @@ def _serde(serde: object, default: object) -> str:
 
 
 def _windows(windows: object) -> str:
-    """What decides the window of a record. A join stores the records themselves."""
+    """Describe the parameters that decide which window a record is in.
+
+    The result is empty for a join, whose stores hold the records themselves.
+    """
     if windows is None or isinstance(windows, JoinWindows):
         return ""
     names = ("size_ms", "advance_ms", "gap_ms", "start_ms", "zone", "offset_ms")
@@ -102,7 +106,7 @@ def _processors(nodes: Iterable[Node]) -> list[ProcessorNode]:
 
 
 def writers(sub: SubTopology, store: str) -> list[ProcessorNode]:
-    """The nodes that fill a store, without those that only look it up."""
+    """Return the nodes that write to a store, leaving out those that only read it."""
     users = [node for node in _processors(sub.nodes) if store in node.stores]
     first = users[0]
     if first.is_user_processor:
@@ -111,18 +115,18 @@ def writers(sub: SubTopology, store: str) -> list[ProcessorNode]:
 
 
 def own_sources(nodes: Iterable[Node]) -> list[SourceNode]:
-    """The sources before these nodes, within their sub-topology."""
+    """Return the sources upstream of these nodes, within their own sub-topology."""
     before = ancestors(nodes, lambda node: isinstance(node, SinkNode))
     return [node for node in before if isinstance(node, SourceNode)]
 
 
 def by_murmur2(source: SourceNode) -> bool:
-    """Whether it reads a repartition topic that has the default partitioner."""
+    """Whether the source reads a repartition topic that uses the default partitioner, murmur2."""
     return source.writer is not None and source.writer.route is None
 
 
 def table_sources(plan: TopologyPlan) -> set[str]:
-    """The names of the source nodes whose records become a table's rows, also by `to_table`."""
+    """Return the names of the source nodes whose records become table rows, even by `to_table`."""
     nodes = _processors(node for sub in plan.subtopologies.values() for node in sub.nodes)
     tables = [node for node in nodes if node.meaning.role == "table"]
     before = ancestors(tables, lambda node: isinstance(node, ProcessorNode) and bool(node.stores))
@@ -132,6 +136,7 @@ def table_sources(plan: TopologyPlan) -> set[str]:
 def _connected(
     part: Part, nodes: list[Node], sinks: dict[str, set[Node]], config: TaskConfig
 ) -> Part:
+    """Return the part with its input topics, output topics and function hashes filled in."""
     sources = [n for n in ancestors(nodes) if isinstance(n, SourceNode) and n.writer is None]
     return replace(
         part,
@@ -163,7 +168,7 @@ def _store(plan: TopologyPlan, sub: SubTopology, name: str, config: TaskConfig) 
 
 
 def parts_of(plan: TopologyPlan, config: TaskConfig) -> list[Part]:
-    """The stores, then the repartition topics, in the order of the program."""
+    """Describe the plan's stores and then its repartition topics, in the order of the program."""
     subs = plan.subtopologies.values()
     all_sinks = [node for sub in subs for node in sub.nodes if isinstance(node, SinkNode)]
     sinks: dict[str, set[Node]] = {}
@@ -195,10 +200,14 @@ def parts_of(plan: TopologyPlan, config: TaskConfig) -> list[Part]:
 def table_filters(
     plan: TopologyPlan, config: TaskConfig, deployed: Manifest
 ) -> tuple[dict[str, tuple[str, ...]], frozenset[str]]:
-    """The next `Manifest.filters`, and `TopologyPlan.new_filters`.
+    """Find the table filters that this deployment adds.
 
-    A filter on an aggregate is usually an alert, whose readers expect no tombstones. It is new
-    only if there was none before, and no function behind it could fail on a None.
+    Returns the next `Manifest.filters`, and the names of the added filters for
+    `TopologyPlan.new_filters`. An added filter sends tombstones for the rows that it excludes,
+    since earlier deployments let them through.
+
+    A filter on an aggregate is usually an alert, whose readers expect no tombstones. It counts as
+    added only if there was no such filter before, and no function downstream could fail on a None.
     """
     filters: dict[str, set[str]] = {}
     comparable = any(part.functions is not None for part in deployed.parts)

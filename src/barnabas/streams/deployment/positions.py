@@ -1,7 +1,8 @@
-"""Decides where an input is read on, so that the state gets each record once. Pure.
+"""Decides at which offset an input resumes, so that the state gets each record once. Pure.
 
-An offset that the application has committed always has metadata, and is trusted. The manifest's
-copy decides where the group has lost its offset, a tool has set it, or a topic was restored.
+An offset that the application committed always has metadata, and is trusted. The manifest's copy of
+the offset is consulted if the group has lost its offset, if a tool has set it, or if a topic was
+restored from a backup.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from barnabas.wire.lineage import Kinship, Verdict
 
 
 class WouldRepeat(Exception):
-    """Reading on could add records to state that has them. The message names a way on."""
+    """Resuming could add records to state that already has them. The message gives a remedy."""
 
 
 def is_own(committed: OffsetAndMetadata | None) -> bool:
-    """Whether a task has committed it."""
+    """Whether a task committed this offset. Offsets that a tool has set have no metadata."""
     return committed is not None and bool(committed.metadata)
 
 
@@ -29,13 +30,14 @@ def resume(
     restored: bool,
     accumulates: bool,
 ) -> OffsetAndMetadata:
-    """Where to read on. Raises `WouldRepeat`.
+    """Return the offset and metadata at which an input partition resumes. Raises `WouldRepeat`.
 
     Args:
-        committed, saved: The group's offset and the manifest's.
-        lineage: What `saved` means in the input as it is now.
+        committed, saved: The group's offset, and the manifest's copy.
+        lineage: Whether the topic still has the history in which `saved` was taken. See
+            `wire/lineage.py`.
         restored: Whether `saved` comes from a backup.
-        accumulates: Whether the input feeds state that a repeated record changes.
+        accumulates: Whether the input feeds state that a repeated record would change.
     """
     name = f"{saved.topic}-{saved.partition}"
     tool = f"barnabas groups reset-offsets {application_id} --topic {saved.topic}:{saved.partition}"

@@ -1,4 +1,4 @@
-"""Gives the internal topics the partitions and configs that they need, whoever made them."""
+"""Creates the internal topics, and corrects the partitions and configs of those that exist."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 
 def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
-    """Earlier releases needed no right to this topic, so its lack must not stop a start."""
+    """Return the warning for a manifest topic that cannot be used, if there are internal topics.
+
+    This is not a refusal, because earlier releases needed no permission for that topic.
+    """
     warning = (
         f"Cannot use topic {plan.manifest_topic!r}: {str(error).rstrip('.')}. Without it a changed "
         "topology may go unnoticed. Create it with 2 partitions and cleanup.policy=compact, and "
@@ -36,7 +39,11 @@ def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
 
 
 class Reconciler:
-    """Adds to the survey's verdict what it may not do. With `dry_run` the broker only validates."""
+    """Brings the internal topics in line with the plan of a `Survey`.
+
+    If it cannot correct a config or create the manifest topic, it adds a warning or a refusal to
+    the survey's verdict. With `dry_run`, the broker only validates the changes.
+    """
 
     def __init__(self, access: MetadataAccess, survey: Survey, *, dry_run: bool) -> None:
         self._access = access
@@ -76,7 +83,7 @@ class Reconciler:
         self._configs |= {topic.name: self._wanted[topic.name] for topic in missing}
 
     async def grow(self) -> None:
-        """Add partitions that are missing. The verdict has made sure that no key moves."""
+        """Add missing partitions. The deployment check has ensured that no key moves."""
         for name, count in self._needed.items():
             if name in self._survey.found and len(self._survey.found[name].partitions) < count:
                 try:
@@ -87,9 +94,8 @@ class Reconciler:
                     error = root_cause(failed)
                     if is_recoverable(error):
                         raise error from None
-                    if (
-                        getattr(error, "code", None) != ErrorCode.INVALID_PARTITIONS
-                    ):  # It has grown.
+                    # INVALID_PARTITIONS means that the topic has already grown.
+                    if getattr(error, "code", None) != ErrorCode.INVALID_PARTITIONS:
                         raise TopologyError(
                             f"Cannot add partitions to {name!r}: {error}. Run `barnabas topics alter {name} --partitions {count}`."
                         ) from error
@@ -102,13 +108,13 @@ class Reconciler:
             actual = await self._actual(name)
             changes = differing(self._wanted[name], actual)
             if name in self._plan.repartition_topics and "segment.bytes" not in given:
-                changes.pop("segment.bytes", None)  # Only a default, which an operator may tune.
+                changes.pop("segment.bytes", None)  # only a default; an operator may tune it
             self._note_expiry(name, actual)
             altered = not changes or await self._alter(name, changes, actual)
             self._configs[name] = self._wanted[name] if altered else actual
 
     def _as_created(self, name: str) -> dict[str, str]:
-        """The configs with which Java, or a release without manifests, creates a topic."""
+        """Return the configs with which Java, or a release without manifests, creates the topic."""
         topic = self._plan.internal_topics.get(name)
         given = {**topic.configs, **self._access.settings.topic_configs} if topic else {}
         return self._wanted[name] | given
@@ -129,6 +135,7 @@ class Reconciler:
         return {key: entry.value or "" for key, entry in found.items()}
 
     def _note_expiry(self, name: str, actual: Mapping[str, str]) -> None:
+        """Record the time before which retention may have deleted a changelog's records."""
         trimmed = any(log.start for (topic, _), log in self._survey.bounds.items() if topic == name)
         if not (trimmed and deletes(actual)) or name in self._plan.repartition_topics:
             return
@@ -150,7 +157,8 @@ class Reconciler:
         except AdminError as error:
             if is_recoverable(error):
                 raise
-            # Retention alone is no reason to stop: `_note_expiry` guards the restores.
+            # Wrong retention alone is only a warning. `_note_expiry` records its effect, so that a
+            # restore that would lack records is refused.
             compacts = "compact" in actual.get("cleanup.policy", "")
             wrong_policy = compacts == (name in self._plan.repartition_topics)
             wrong_policy &= name not in windowed_changelogs(self._plan)
@@ -166,7 +174,7 @@ class Reconciler:
         return True
 
     async def records(self) -> dict[str, TopicRecord]:
-        """The topics as they now are."""
+        """Return the manifest's entries for the internal topics, as they are after the changes."""
         records = {}
         await self._access.cluster.refresh(self._needed)
         for name, count in self._needed.items():

@@ -1,8 +1,9 @@
-"""Gives stores and repartition topics with generated names the names that they were deployed under.
+"""Gives stores and repartition topics with generated names the names they were deployed under.
 
-A generated name has the number of its step, so one more filter renames all that follows, and a new
-aggregate can get its neighbour's name. Such parts are therefore recognized by what they compute, by
-the steps before them and by where their results go, never by their number. Pure.
+A generated name contains the number of its step. Adding one filter therefore renames everything
+after it, and a new aggregate can get the old name of its neighbour. So these stores and topics
+(*parts*) are never matched by their number. They are matched by what they compute, by the steps
+before them, and by where their results go. This module is pure.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 def with_deployed_names(
     plan: TopologyPlan, config: TaskConfig, deployed: Sequence[Part]
 ) -> TopologyPlan:
-    """Raises `TopologyError` if several stores could own the same state."""
+    """Return the plan with its generated names replaced by those of the matching deployed parts.
+
+    Raises `TopologyError` if it is ambiguous which store owns some deployed state.
+    """
     stores = _match(
         [part for part in deployed if part.is_store],
         [part for part in parts_of(plan, config) if part.is_store],
@@ -40,7 +44,10 @@ def _overlap(one: Sequence[str], other: Sequence[str]) -> float:
 
 
 def _likeness(old: Part, new: Part) -> tuple[float, ...] | None:
-    """Greater for a better match. None if `new` does not continue `old`."""
+    """Score how well `new` matches the deployed part `old`. A greater tuple is a better match.
+
+    Returns None if `new` cannot be the successor of `old`.
+    """
     if old.role != new.role:
         return None
     inputs, outputs = _overlap(old.inputs, new.inputs), _overlap(old.outputs, new.outputs)
@@ -54,7 +61,7 @@ def _likeness(old: Part, new: Part) -> tuple[float, ...] | None:
         return None
     if old.outputs and new.outputs and not outputs:
         if not (old.feeds or (same_work and before == after)):
-            return None  # Other records, for other readers.
+            return None  # it computes other records for other output topics
     elif not (outputs or (same_form and inputs)):
         return None
     if old.retired_at is not None and not same_work:
@@ -73,7 +80,10 @@ def _likeness(old: Part, new: Part) -> tuple[float, ...] | None:
 
 
 def _match(deployed: Sequence[Part], parts: Sequence[Part]) -> dict[str, str]:
-    """The name that each part takes, where that is not its own."""
+    """Match parts to deployed ones, best matches first. Return a map from generated to final name.
+
+    Parts that keep their name are left out. An unmatched part whose name is taken gets a new one.
+    """
     given = {part.name for part in parts if not part.generated}
     pairs = [
         (likeness, old.name, new.name)
@@ -105,7 +115,10 @@ def _match(deployed: Sequence[Part], parts: Sequence[Part]) -> dict[str, str]:
 
 
 def _copied_nodes(plan: TopologyPlan, topics: Mapping[str, str]) -> dict[Node, Node]:
-    """The topology may be shared with other instances, so its nodes must not change."""
+    """Copy the plan's nodes, renaming repartition topics. Return a map from node to copy.
+
+    Other instances may share the topology, so the original nodes must not change.
+    """
     copies = {node: copy(node) for sub in plan.subtopologies.values() for node in sub.nodes}
     for node in copies.values():
         for name, value in vars(node).items():

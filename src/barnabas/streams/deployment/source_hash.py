@@ -1,10 +1,12 @@
-"""One hash of a user's function, which tells that it has changed and nothing about how.
+"""Hashes a user's function, so that a deployment can detect that it has changed.
 
-It covers the syntax tree without layout, comments, docstrings, annotations and local names. A name
-from outside counts as its value: a constant, or a helper or class of the user's. Code of libraries
-counts only by its name. Neither the module's name nor bytecode goes in, so the hash is the same
-however the program was started, and in every Python. Only a function without any source, as one
-made by `exec`, is hashed by its bytecode.
+The hash covers the syntax tree, without layout, comments, docstrings, annotations and the names of
+local variables. A name from an outer scope is replaced by the hash of its value, such as a constant
+or one of the user's own functions or classes. Library code contributes only its name.
+
+Neither the module's name nor bytecode is included, so the hash is the same however the program was
+started, and in every version of Python. The exception is a function without source, such as one
+made by `exec`, which is hashed by its bytecode.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ _Definition: TypeAlias = ast.Lambda | ast.FunctionDef | ast.AsyncFunctionDef
 _MAX_DEPTH: Final = 12
 _MAX_OBJECTS: Final = 50_000
 _MAX_ITEMS: Final = 1_000
-"""A larger collection is data, and not a part of the program."""
+"""The contents of a larger collection are not hashed. They count as data, and not as code."""
 _SCALARS: Final = (str, bytes, int, float, Decimal, Fraction, date, time, timedelta, range)
 _IGNORED_FIELDS: Final = frozenset(
     {"ctx", "kind", "annotation", "returns", "type_comment", "type_params", "simple"}
@@ -41,7 +43,7 @@ _INSTALLED: Final = re.compile(r"[/\\](?:site|dist)-packages[/\\]([^/\\]+)")
 
 
 def source_hash(*values: object) -> str:
-    """The hash of a step's functions and parameters."""
+    """Return the hash of a step's functions and parameters."""
     return _digest([_Hasher().of(value, 0) for value in _unwrapped(values)])
 
 
@@ -58,7 +60,7 @@ def _variables(function: FunctionType) -> dict[str, object]:
 
 
 def _unwrapped(value: object) -> Iterator[object]:
-    """The user's values, without the DSL's own functions around them."""
+    """Yield the user's functions and values, removing the wrappers that the DSL put around them."""
     if isinstance(value, FunctionType) and str(value.__module__).startswith("barnabas."):
         value = tuple(filter(callable, _variables(value).values()))
     if isinstance(value, tuple):
@@ -70,13 +72,14 @@ def _unwrapped(value: object) -> Iterator[object]:
 
 @lru_cache(maxsize=16)
 def _definitions(source: str) -> list[_Definition]:
-    """Outer ones come before those inside them."""
+    """Return all functions and lambdas in the source, outer ones before those inside them."""
     with suppress(SyntaxError, ValueError), warnings.catch_warnings(action="ignore"):
         return [node for node in ast.walk(ast.parse(source)) if isinstance(node, _Definition)]
     return []
 
 
 def _definition(function: FunctionType) -> _Definition | None:
+    """Return the syntax tree of a function, or None if its source cannot be found."""
     code = function.__code__
     linecache.checkcache(code.co_filename)
     source = "".join(linecache.getlines(code.co_filename, function.__globals__))
@@ -89,7 +92,7 @@ def _definition(function: FunctionType) -> _Definition | None:
             continue
         if not isinstance(node, ast.Lambda):
             return node
-        # A line may have several lambdas.
+        # A line may have several lambdas, so compare the column positions too.
         body = node.body
         start, end = (body.lineno, body.col_offset), (body.end_lineno, body.end_col_offset)
         if any(start <= place < end for place in places):
@@ -107,15 +110,18 @@ def _compiled(code: CodeType, names: set[str]) -> list[object]:
 
 
 class _Hasher:
-    """Hashes one value and what it refers to. "" stands for a value that is not compared."""
+    """Hashes one value and everything that it refers to. A value that is not compared gives ""."""
 
     def __init__(self) -> None:
         self._known: dict[int, tuple[object, str]] = {}
         self._package: str | None = None
-        """The installed package that the step's own function is in, or "" for none."""
+        """The installed package that contains the step's function, or "" if it is not in one.
+
+        Code in that package counts as the user's own.
+        """
 
     def of(self, value: object, depth: int) -> str:
-        # Looking at a user's object can run its code, whose failure must not stop a start.
+        # Inspecting a user's object can run its code. A failure there must not stop the start.
         with suppress(Exception):
             if isinstance(value, Enum):
                 return self.of(value.value, depth)
@@ -123,7 +129,7 @@ class _Hasher:
                 return ascii(value)
             known = self._known
             if id(value) not in known and depth < _MAX_DEPTH and len(known) < _MAX_OBJECTS:
-                known[id(value)] = value, ""  # It may refer to itself.
+                known[id(value)] = value, ""  # a placeholder, in case the value refers to itself
                 parts = self._parts(value, depth + 1)
                 known[id(value)] = value, "" if parts is None else _digest(parts)
         _, found = self._known.get(id(value), (None, ""))
@@ -166,7 +172,8 @@ class _Hasher:
             slots = getattr(value, "__match_args__", ())
             fields = getattr(value, "__dict__", None) or {n: getattr(value, n, None) for n in slots}
             return of(type(value)), of(fields)
-        if callable(value):  # A library's, which may be a decorator around the user's.
+        # A library's callable may be a decorator around the user's function.
+        if callable(value):
             wrapped = getattr(value, "__wrapped__", None)
             return getattr(value, "__name__", None) if wrapped is None else of(wrapped)
         return None
@@ -181,14 +188,14 @@ class _Hasher:
 
 
 def _is_written(name: str, value: object) -> bool:
-    """False for the members that Python adds to a class, which differ between its versions."""
+    """Whether the user wrote this class member. Those that Python adds differ between versions."""
     if isinstance(value, FunctionType) and name in ("__init__", "__post_init__", "__call__"):
         return _definition(value) is not None
     return not (name.startswith("_") and name.endswith("_"))
 
 
 class _Syntax:
-    """A function's syntax tree as nested lists."""
+    """Converts a function's syntax tree to nested lists, without the details that do not count."""
 
     def __init__(
         self, root: _Definition, scope: Mapping[str, object], hasher: _Hasher, depth: int
@@ -203,14 +210,14 @@ class _Syntax:
         self._locals = {name: number for number, name in enumerate(dict.fromkeys(bound))}
 
     def function(self) -> object:
-        """A `def` that only returns a value equals the lambda."""
+        """Convert the function's body. A `def` that only returns a value equals the same lambda."""
         root = self._root
         names = [each.arg for each in (*root.args.posonlyargs, *root.args.args)]
         self._locals |= {name: -position for position, name in enumerate(names, 1)}
         return self._tree([ast.Return(root.body)] if isinstance(root, ast.Lambda) else root.body)
 
     def _outer(self, node: object) -> object:
-        """The value of a name from outside, also one such as `settings.RATE`, or None."""
+        """Return the value of a non-local name, such as `RATE` or `settings.RATE`, or None."""
         if isinstance(node, ast.Name) and node.id not in self._locals:
             return None if node.id.startswith("__") else self._scope.get(node.id)
         if isinstance(node, ast.Attribute):
@@ -231,9 +238,10 @@ class _Syntax:
         if isinstance(node, ast.Name | ast.arg):
             name = node.id if isinstance(node, ast.Name) else node.arg
             return self._locals.get(name, name)
-        if isinstance(node, ast.JoinedStr):  # Some versions of Python add empty pieces.
+        if isinstance(node, ast.JoinedStr):  # some Python versions add empty strings
             return ["f", *(piece for piece in map(self._tree, node.values) if piece != "''")]
-        # Fields that later versions of Python have added are empty in code that all can run.
+        # Skip empty fields. Later versions of Python add fields, which are empty in code that older
+        # versions can run.
         fields = ((n, v) for n, v in ast.iter_fields(node) if n not in _IGNORED_FIELDS)
         return [
             type(node).__name__,

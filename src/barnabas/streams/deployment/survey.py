@@ -1,4 +1,8 @@
-"""Gathers what the cluster knows of an application, and gives the verdict. Changes nothing."""
+"""Reads an application's manifest, topics and offsets, and compares a topology with them.
+
+The result is a `Verdict` with refusals and warnings, and the manifest that a deployment would
+write. Nothing in the cluster is changed. A *part* is a store or a repartition topic.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +55,7 @@ _REMEMBERED_DEPLOYMENTS: Final = 20
 
 
 def no_offset(application_id: str, problem: object) -> str:
-    """The refusal for `auto.offset.reset=none`."""
+    """Return the error message for an input without an offset, under `auto.offset.reset=none`."""
     return (
         f"Cannot read on: {problem}. Set auto.offset.reset=earliest, or choose the offsets with "
         f"`barnabas groups reset-offsets {application_id}`."
@@ -65,7 +69,11 @@ async def resumed_offsets(
     offsets: dict[TopicPartition, OffsetAndMetadata | None],
     verdict: Verdict,
 ) -> dict[TopicPartition, OffsetAndMetadata]:
-    """The group's `offsets`, corrected by the manifest. `ids` are the topics' current ids."""
+    """Return the offsets at which inputs resume: the group's, corrected from the manifest's copy.
+
+    `ids` are the topics' current ids. If resuming would add records to the state again, a refusal
+    is added to `verdict`.
+    """
     application = access.settings.streams.application_id
     found = {name: at for name, at in offsets.items() if at is not None}
     same = {topic for topic, record in manifest.topics.items() if record.id == ids.get(topic)}
@@ -96,11 +104,11 @@ async def resumed_offsets(
 
 
 class Survey:
-    """One look at the cluster. `run` sets the attributes, and raises the client's errors.
+    """One comparison of a plan with the cluster. `run` makes it, and sets the attributes.
 
     Args:
-        had_changelog: Whether the local state directory knows a store's changelog. That matters
-            only to an application without a manifest.
+        had_changelog: Returns whether the local state directory records a changelog for a store.
+            That matters only to an application without a manifest.
     """
 
     def __init__(
@@ -113,11 +121,16 @@ class Survey:
         self.stored: Manifest | None = None
         self.found: dict[str, TopicState] = {}
         self.first = False
-        """Whether the application is new, was reset, or is of a release without manifests."""
+        """Whether no manifest applies: the application is new, was reset, or ran an older release.
+        """
         self.lacks_topics = False
 
     async def run(self, *, rename: bool) -> None:
-        """With `rename`, `plan` gets the deployed names. Raises `TopologyError` for missing inputs."""
+        """Read the cluster's state, and set `verdict` and the next `manifest`.
+
+        With `rename`, the parts of `plan` get their deployed names. Raises `TopologyError` if an
+        input is missing, and may raise the client's errors.
+        """
         access, application = self._access, self.plan.application_id
         self.stored = await ManifestTopic(access).manifest()
         listed = (await access.admin.list_consumer_group_offsets([application]))[application]
@@ -162,6 +175,7 @@ class Survey:
         ]
 
     def _lost(self, manifest: Manifest) -> set[str]:
+        """Return the internal topics in the manifest that have been deleted or replaced."""
         recorded = manifest.topics.keys() & {part.topic for part in manifest.parts}
         return {
             t
@@ -170,12 +184,17 @@ class Survey:
         }
 
     def _still_deployed(self) -> Manifest | None:
-        """None also after a reset by a tool that leaves the manifest in place, such as Kafka's."""
+        """Return the stored manifest, or None if there is none or the application has been reset.
+
+        Some reset tools, such as Kafka's, delete the internal topics but leave the manifest in
+        place.
+        """
         manifest = self.stored
         if manifest is None:
             return None
         home = topic_id(self._access.cluster.metadata.topics[self.plan.manifest_topic])
-        if manifest.home != home:  # A restore has given all topics new ids.
+        # A restore from a backup has given all topics new ids, so adopt them.
+        if manifest.home != home:
             topics = {
                 name: replace(record, id=topic_id(self.found[name]))
                 if name in self.found
@@ -189,7 +208,10 @@ class Survey:
         return None if was_reset else manifest
 
     async def _assumed(self) -> Manifest:
-        """Without a manifest, the topics that exist are taken to belong to this topology."""
+        """Build a manifest for an application that has none, from the topics that exist.
+
+        These topics are assumed to have been written by the present topology.
+        """
         application = self.plan.application_id
         parts = [
             p for p in self._parts if p.topic in ("", *self.found) or self._had_changelog(p.name)
@@ -253,7 +275,11 @@ class Survey:
         )
 
     async def _unread(self, topics: set[str]) -> set[str]:
-        """Offsets alone would take the marker of the last transaction for a record."""
+        """Return those of the topics that have records after their committed offsets.
+
+        This reads the topics. Comparing offsets would mistake the last transaction's marker for a
+        record.
+        """
         unread, ranges = set(), {}
         for name in self._partitions(topics):
             log, at = self.bounds[name], self._offsets.get(name)
@@ -267,6 +293,7 @@ class Survey:
         return unread
 
     async def _misplaced(self) -> set[str]:
+        """Return the changelogs whose keys a newly added repartition would send to other tasks."""
         direct = {part.topic for part in self._deployed.parts if not part.repartitioned}
         moved = {
             p.topic
@@ -334,7 +361,11 @@ class Survey:
         )
 
     async def _starts(self, source: InputSource, topic: str, *, is_table: bool) -> tuple[int, ...]:
-        """The reset policy applies once: to what a stream has when it is first deployed."""
+        """Return the offsets at which to begin reading the partitions of a newly deployed input.
+
+        This is the only time that `auto.offset.reset` skips records. A table is read from its
+        beginning, unless its source has its own policy.
+        """
         consumer = self._access.settings.main.consumer
         names = sorted(self._partitions([topic]))
         if any(is_own(self._offsets.get(name)) for name in names):
@@ -355,7 +386,11 @@ class Survey:
         return tuple(found.get(name, 0) for name in names)
 
     def _inherited(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        """A store that moves behind a new repartition takes its task's closed bounds along."""
+        """Return initial positions for new repartition topics that feed an existing store.
+
+        They carry the metadata of the store's former task, so that its new task knows which results
+        are already final.
+        """
         before, found = {part.topic: part for part in self._deployed.parts}, {}
         resumed = {topic for topic, _ in self._offsets}
         for part in self._parts:
@@ -369,7 +404,10 @@ class Survey:
         return found
 
     def positions(self, manifest: Manifest) -> list[InputPosition]:
-        """What to write with the manifest. A first one has to include the committed offsets."""
+        """Return the input positions to write together with the manifest.
+
+        For an application's first manifest, these include all its committed offsets.
+        """
         offsets = self._inherited() | (self._offsets if self.first else {})
         return [
             InputPosition(

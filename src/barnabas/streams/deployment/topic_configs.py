@@ -1,7 +1,8 @@
 """The configs that internal topics must have. Pure.
 
-Their records carry event time, which the broker's retention would compare with the wall clock. So
-the broker deletes nothing, and the application purges what it no longer needs.
+The timestamps of their records are event time, which the broker's retention would compare with the
+wall clock. So retention is turned off, and the application itself deletes the records that it no
+longer needs (`streams/purge.py`).
 """
 
 from __future__ import annotations
@@ -13,16 +14,16 @@ from barnabas.streams.topology.plan import InternalTopic, TopologyPlan
 
 _KEEP: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
 ESSENTIAL: Final = ("cleanup.policy", "message.timestamp.type", *_KEEP)
-"""Other values of these would lose or change state."""
+"""The configs for which a wrong value could lose or change state."""
 _MANIFEST: Final = {
     "cleanup.policy": "compact",
     "segment.bytes": "52428800",
-    "delete.retention.ms": "600000",  # Also how long the markers of transactions stay.
+    "delete.retention.ms": "600000",  # this also decides how long transaction markers stay
 }
 
 
 def windowed_changelogs(plan: TopologyPlan) -> set[str]:
-    """The changelogs that are purged by event time."""
+    """Return the changelogs of window and session stores, which are purged by event time."""
     return {
         log.name
         for sub in plan.subtopologies.values()
@@ -32,7 +33,10 @@ def windowed_changelogs(plan: TopologyPlan) -> set[str]:
 
 
 def wanted_configs(plan: TopologyPlan, given: Mapping[str, str]) -> dict[str, dict[str, str]]:
-    """By topic, including the manifest's. `given` are the application's `topic.` settings."""
+    """Return the configs that each internal topic and the manifest topic should have.
+
+    `given` are the application's settings with the prefix `topic.`.
+    """
     windowed, wanted = windowed_changelogs(plan), {plan.manifest_topic: {**given, **_MANIFEST}}
     for name, topic in plan.internal_topics.items():
         configs = {**topic.configs, **given, "message.timestamp.type": "CreateTime"}
@@ -45,7 +49,7 @@ def wanted_configs(plan: TopologyPlan, given: Mapping[str, str]) -> dict[str, di
 
 
 def overruled(plan: TopologyPlan, given: Mapping[str, str]) -> list[str]:
-    """A warning for each setting that is not applied."""
+    """Return a warning for each requested config that is overridden because it could lose state."""
     windowed, wanted = windowed_changelogs(plan), wanted_configs(plan, given)
     return [
         f"Topic {name!r} gets {key}={wanted[name][key]} instead of {value}, which could lose state."
@@ -56,17 +60,17 @@ def overruled(plan: TopologyPlan, given: Mapping[str, str]) -> list[str]:
 
 
 def event_time_retention_ms(log: InternalTopic, given: Mapping[str, str]) -> int:
-    """How long a window's changelog keeps records, in event time. -1 is for ever."""
+    """Return how long a windowed changelog keeps records, in event time. -1 means for ever."""
     return int({**log.configs, **given}["retention.ms"])
 
 
 def deletes(configs: Mapping[str, str]) -> bool:
-    """Whether retention applies to a topic."""
+    """Whether a topic with these configs deletes records by retention."""
     return "delete" in configs.get("cleanup.policy", "")
 
 
 def differing(wanted: Mapping[str, str], actual: Mapping[str, str]) -> dict[str, str]:
-    """The wanted configs that a topic lacks."""
+    """Return the wanted configs whose actual value is different or missing."""
 
     def items(value: str) -> set[str]:
         return {each.strip().removesuffix(".0") for each in value.split(",")}

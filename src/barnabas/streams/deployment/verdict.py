@@ -1,7 +1,10 @@
-"""Compares a topology with what is deployed. Pure.
+"""Compares a topology with the deployed one, and decides whether it may start. Pure.
 
-Only facts refuse a change: stores, windows, serdes, inputs and partitions that do not fit the
-state. What a changed function means for a store is for its author to judge, so that is reported.
+A change is refused only for a definite conflict: a store, window, serde, input or partition count
+that does not fit the existing state. Only its author can judge what a changed function means for a
+store, so that gives a warning, unless `deployment.check.strict` is set.
+
+A *part* is a store or a repartition topic (`manifest.Part`).
 """
 
 from __future__ import annotations
@@ -29,7 +32,10 @@ _FILTER_FIRST: Final = (
 
 @dataclass(slots=True)
 class Verdict:
-    """Each refusal names a way on. The application starts if there is none."""
+    """The result of a deployment check, as two lists of messages.
+
+    The application starts only if there are no refusals. Each refusal says how to resolve it.
+    """
 
     refusals: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
@@ -37,29 +43,33 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The state of the cluster, by topic."""
+    """What `Survey` has found out about the application's topics in the cluster."""
 
     existing: Mapping[str, int]
     needed: Mapping[str, int]
-    """The partition counts that the topics have, and those that the topology needs."""
+    """The partition count that the topology needs for each topic. `existing` has the actual counts.
+    """
     filled: Set[str]
-    """Changelogs with records, and changed repartition topics with records that are unread."""
+    """The changelogs that have records, and the changed repartition topics with unread records."""
     lost: Set[str]
     """Internal topics that were deleted or replaced."""
     misplaced: Set[str]
     """Changelogs with keys that a new repartition would send to other tasks."""
     resumed: Set[str]
-    """The inputs and repartition topics for which a task has committed its times."""
+    """The inputs and repartition topics whose offsets a task has committed, with its times."""
     consumed: Mapping[str, int]
-    """The sum of the positions, for each input of which something is processed."""
+    """The sum of the committed offsets of each input from which records have been processed."""
 
     def position(self, part: Part) -> int:
-        """Changes whenever a record is processed that could reach the part."""
+        """Return the sum of the offsets of the part's inputs.
+
+        It changes whenever a record that could reach the part is processed.
+        """
         return sum(offset for topic, offset in self.consumed.items() if reads(part, topic))
 
 
 def reset_advice(application_id: str) -> str:
-    """The way on that is always open."""
+    """Return the advice to reset the application, which is the remedy that always works."""
     return f"To process the input again, run `barnabas streams reset {application_id} --execute`."
 
 
@@ -72,14 +82,15 @@ def _pinning_advice(partitions: int) -> str:
 
 
 def deployment_digest(parts: Sequence[Part]) -> str:
-    """Equal for deployments with the same stores."""
+    """Return a hash that is equal for deployments with the same stores."""
     return digest(part.topic or part.name for part in parts if part.is_store)
 
 
 def difference(old: Part, new: Part, topics: Sequence[str]) -> str | None:
-    """Why the stored bytes would mean something else to `new`, if they would."""
+    """Return the reason why `new` would misinterpret the data that `old` wrote, or None."""
     roles = {old.role, new.role}
-    # A user's own aggregation may compute the same as a built-in one.
+    # Allow a change between a user's own aggregation and a built-in one, since they may compute the
+    # same.
     rewritten = all(map(is_fold, roles)) and old.holds_rows == new.holds_rows
     rewritten &= any(role.endswith("aggregate") for role in roles)
     if len(roles) > 1 and roles != {"table", "view"} and not rewritten:
@@ -98,7 +109,7 @@ def difference(old: Part, new: Part, topics: Sequence[str]) -> str | None:
 
 
 def changed_steps(old: Part, new: Part) -> str | None:
-    """Which of the steps that fill a store have changed, if any has."""
+    """Describe how the steps that fill a store have changed, or return None if they have not."""
     if old.functions is None or (old.role, old.functions) == (new.role, new.functions):
         return None
     before, after = Counter(old.functions), Counter(new.functions)
@@ -114,7 +125,11 @@ def _joins_other_task(old: Part, new: Part, resumed: Set[str]) -> bool:
 
 
 class Comparison:
-    """Adds its findings to `verdict`. `retired` are the parts that the manifest has to keep."""
+    """Compares new parts with the deployed ones, and adds refusals and warnings to a `Verdict`.
+
+    Afterwards `retired` has the removed parts whose topics still exist. The manifest has to keep
+    those.
+    """
 
     def __init__(self, config: StreamsConfig, facts: Facts, verdict: Verdict) -> None:
         self._config = config
@@ -124,7 +139,10 @@ class Comparison:
         self.retired: list[Part] = []
 
     def compare(self, deployed: Manifest, parts: Sequence[Part]) -> None:
-        """`parts` already have their deployed names."""
+        """Check each of `parts`, and then each deployed part that is no longer used.
+
+        `parts` must already have their deployed names.
+        """
         left = {(part.is_store, part.name): part for part in deployed.parts}
         for part in parts:
             old = left.pop((part.is_store, part.name), None)
@@ -186,7 +204,8 @@ class Comparison:
             "To begin an empty store, give it a new name with store= and set "
             f"allow.orphaned.state=true. {self._reset}"
         )
-        if new.holds_rows:  # An empty store would lack rows.
+        # Do not suggest a new, empty store: its table would lack rows.
+        if new.holds_rows:
             advice = self._reset
         if (old.shape, old.windows) != (new.shape, new.windows):
             before, after = (p.shape if old.shape != new.shape else p.windows for p in (old, new))
@@ -238,7 +257,8 @@ class Comparison:
                 "keys would be looked up in the wrong task."
             )
             advice = _pinning_advice(before)
-            if new.role == "processor":  # Its state need not be by key.
+            # A processor's state need not be organised by key, so the user may allow this.
+            if new.role == "processor":
                 self._unless_allowed(new, problem, advice)
             else:
                 self._refuse(f"{problem} {advice}")

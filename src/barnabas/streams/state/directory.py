@@ -35,12 +35,15 @@ _log = logging.getLogger("barnabas.streams")
 
 
 class StateDirectory:
-    """A locked slot. `persistent` is the default for stores that do not say."""
+    """The slot of the state directory that this process has locked.
+
+    `persistent` says whether a store is kept on disk if its definition does not choose.
+    """
 
     def __init__(
         self, ports: Ports, root: str, engine: StorageEngine | None, *, persistent: bool
     ) -> None:
-        """Raises `StreamsError`."""
+        """Lock the first free slot under `root`, and read its metadata. Raises `StreamsError`."""
         self.disk = ports.disk
         self._engine = engine
         self._persistent = persistent
@@ -48,7 +51,7 @@ class StateDirectory:
         self._shapes: dict[str, list[str]] = {}
         self._deployment = ""
         self.stored_names: Mapping[str, str] = {}
-        """See `Plan`."""
+        """Maps a store's generated name to its deployed name, which its directory has."""
         try:
             for self.slot in count():
                 self.path = f"{root}/{self.slot}"
@@ -105,9 +108,9 @@ class StateDirectory:
         self.disk.sync_dir(self.path)
 
     def check_shapes(self, stores: Mapping[str, tuple[str, str]]) -> None:
-        """Refuse a store that has changed its shape but not its changelog.
+        """Raise `TopologyError` if a store's shape has changed while its changelog is the same.
 
-        `stores` has each store's fingerprint and the id of its changelog.
+        `stores` maps each store to its fingerprint and the topic id of its changelog.
         """
         for name, (fingerprint, topic_id) in stores.items():
             old, old_id = self._shapes.get(name, (fingerprint, topic_id))
@@ -119,7 +122,11 @@ class StateDirectory:
                 )
 
     def check_deployment(self, deployment: str, unlogged: Iterable[str]) -> None:
-        """Refuse stores without a changelog that were filled before a reset or a restore."""
+        """Raise `TopologyError` if a store without a changelog has state from before a reset.
+
+        The same applies after a restore from a backup. `deployment` is an id that either of them
+        changes.
+        """
         stale = sorted(self._shapes.keys() & unlogged)
         if stale and deployment and self._deployment not in ("", deployment):
             raise TopologyError(
@@ -128,7 +135,7 @@ class StateDirectory:
             )
 
     def remember(self, stores: Mapping[str, tuple[str, str]], deployment: str) -> None:
-        """Save what the two checks compare at the next start."""
+        """Save the values that `check_shapes` and `check_deployment` use at the next start."""
         shapes = self._shapes | {name: list(shape) for name, shape in stores.items()}
         if (shapes, deployment) != (self._shapes, self._deployment):
             self._shapes, self._deployment = shapes, deployment
@@ -140,7 +147,7 @@ class StateDirectory:
         return bool(topic_id)
 
     def tasks(self) -> list[TaskId]:
-        """The tasks that have a directory."""
+        """Return the tasks that have a directory in this slot."""
         names = self.disk.list_dir(self.path)
         return [TaskId.parse(name) for name in names if re.fullmatch(r"[0-9]+_[0-9]+", name)]
 
@@ -149,7 +156,11 @@ class StateDirectory:
         return self._persistent if spec.persistent is None else spec.persistent
 
     def open_store(self, task: str, spec: StoreSpec, *, logged: bool) -> LocalStore:
-        """Open a store of a task (or `GLOBAL`). One that is damaged is wiped if it is `logged`."""
+        """Open a store of a task, or of `GLOBAL`.
+
+        If its files are damaged and it has a changelog (`logged`), it is wiped, to be restored
+        later.
+        """
         if not self.is_persistent(spec):
             return LocalStore(lambda _wipe: MemoryStorage())
         return LocalStore(partial(self._open_storage, self._store_path(task, spec.name), logged))
@@ -178,7 +189,8 @@ class StateDirectory:
     def _open_storage(self, path: str, logged: bool, wipe: bool) -> Storage:
         assert self._engine is not None
         try:
-            if not self.disk.exists(f"{self.path}/{_METADATA}"):  # deleted under our feet
+            # The directory was deleted while the process was running.
+            if not self.disk.exists(f"{self.path}/{_METADATA}"):
                 self._write_metadata()
             if wipe:
                 _remove(self.disk, path)
@@ -201,7 +213,7 @@ class StateDirectory:
 
 
 def _remove(disk: Disk, path: str) -> None:
-    """Renames first, so that a crash leaves no half of a store behind."""
+    """Delete a directory. It is renamed first, so that a crash cannot leave half a store."""
     doomed = f"{path}.deleted"
     disk.remove_tree(doomed)
     if disk.exists(path):

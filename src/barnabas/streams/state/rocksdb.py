@@ -1,7 +1,8 @@
 """Storage in RocksDB, through rocksdict.
 
-The checkpoint is in the column family `offsets` and is written in one batch with the data. The
-write-ahead log is not synced: a power cut takes both back to an earlier commit, together.
+The checkpoint is in the column family `offsets`, and is written in the same batch as the data. The
+write-ahead log is not synced. A power cut may therefore lose recent commits, but the data and the
+checkpoint always go back together.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ class RocksDbEngine:
         table = rocksdict.BlockBasedOptions()
         table.set_block_cache(cache)
         table.set_bloom_filter(10, False)
-        # Indexes and filters grow with the keys, so they live in the cache, in small parts.
+        # Indexes and filters grow with the number of keys. To bound their memory, split them into
+        # small blocks and keep those in the block cache.
         table.set_cache_index_and_filter_blocks(True)
         table.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
         table.set_partition_filters(True)
@@ -48,7 +50,10 @@ class RocksDbEngine:
 
 
 class RocksDbStorage:
-    """A `Storage`. rocksdict raises plain `Exception`s, which become `StorageError`s here."""
+    """A `Storage` in one RocksDB database. It converts rocksdict's errors to `StorageError`.
+
+    rocksdict raises only plain `Exception`s, so each method has to catch those.
+    """
 
     def __init__(self, path: str, options: rocksdict.Options) -> None:
         self._path = path
@@ -63,7 +68,7 @@ class RocksDbStorage:
         return StorageError(f"RocksDB in {self._path}: {error}")
 
     def get(self, key: bytes, /) -> bytes | None:
-        """See `Storage`."""
+        """Return the value of `key`, or None."""
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
@@ -73,7 +78,7 @@ class RocksDbStorage:
     def scan(
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
     ) -> list[tuple[bytes, bytes]]:
-        """See `Storage`."""
+        """Return the first `limit` entries with start <= key < stop, or with `reverse` the last."""
         found: list[tuple[bytes, bytes]] = []
         try:
             cursor = self._db.iter()
@@ -98,7 +103,7 @@ class RocksDbStorage:
         return found
 
     def apply(self, deleted: Sequence[KeyRange], changes: Changes, checkpoint: bytes) -> None:
-        """See `Storage`."""
+        """Write the deletions, the changes and the checkpoint in one atomic batch."""
         batch = rocksdict.WriteBatch(raw_mode=True)
         for start, stop in deleted:
             batch.delete_range(start, stop)
@@ -114,7 +119,7 @@ class RocksDbStorage:
             raise self._failure(error) from error
 
     def checkpoint(self) -> bytes | None:
-        """See `Storage`."""
+        """Return the checkpoint of the last `apply`, or None if there was none."""
         try:
             value: bytes | None = self._offsets.get(_CHECKPOINT)
         except Exception as error:
@@ -122,7 +127,7 @@ class RocksDbStorage:
         return value
 
     def close(self) -> None:
-        """See `Storage`. What a failed flush leaves out is restored from the changelog."""
+        """Close the database, ignoring errors. The changelog restores whatever was not flushed."""
         self._handle = None
         for each in (self._offsets, self._db):
             with suppress(Exception):

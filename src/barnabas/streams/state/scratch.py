@@ -1,4 +1,4 @@
-"""Files for the records that wait for their turn and do not fit into memory."""
+"""Temporary files for records that wait to be sorted by time, and do not fit into memory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from barnabas.streams.topology.errors import StreamsError
 
 
 class ScratchFiles:
-    """A `Scratch` with one file for each page. The topic still has a page that gets lost."""
+    """A `Scratch` that stores each page of records in its own file.
+
+    If a file is lost or damaged, the task rolls back and reads the records from the topic again.
+    """
 
     def __init__(self, disk: Disk, path: str) -> None:
         self._disk = disk
@@ -20,7 +23,7 @@ class ScratchFiles:
         self._checksums: dict[int, int] = {}
 
     def put(self, number: int, data: bytes, /) -> None:
-        """See `Scratch`."""
+        """Write a page to its file, and remember its checksum."""
         with self._reporting():
             self._disk.make_dirs(self._path)
             with closing(self._disk.open(f"{self._path}/{number}", create=True)) as file:
@@ -30,7 +33,7 @@ class ScratchFiles:
         self._checksums[number] = crc32(data)
 
     def pop(self, number: int, /) -> bytes:
-        """See `Scratch`."""
+        """Return a page and delete its file. Raises `RollbackNeeded` if it is lost or damaged."""
         path = f"{self._path}/{number}"
         with self._reporting():
             with closing(self._disk.open(path)) as file:

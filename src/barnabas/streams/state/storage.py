@@ -1,4 +1,4 @@
-"""Where the committed content of a store lives, together with its checkpoint."""
+"""The interface for storing a store's committed contents together with its checkpoint."""
 
 from __future__ import annotations
 
@@ -12,24 +12,27 @@ KeyRange: TypeAlias = tuple[bytes, bytes]
 
 
 class Storage(Protocol):
-    """Ordered bytes. Any method may raise `StorageError`."""
+    """A key-value store of bytes, ordered by key. Any method may raise `StorageError`."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """See `Backend`."""
+        """Return the value of `key`, or None."""
 
     def scan(
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
     ) -> list[tuple[bytes, bytes]]:
-        """See `Backend`."""
+        """Return the first `limit` entries with start <= key < stop, or with `reverse` the last.
+
+        A `stop` of None means that there is no upper bound.
+        """
 
     def apply(self, deleted: Sequence[KeyRange], changes: Changes, checkpoint: bytes) -> None:
-        """Delete the ranges, then make the changes. A crash keeps all of it or none."""
+        """Delete the ranges, then make the changes and set the checkpoint, all atomically."""
 
     def checkpoint(self) -> bytes | None:
-        """That of the last `apply`."""
+        """Return the checkpoint of the last `apply`, or None if there was none."""
 
     def close(self) -> None:
-        """Release its files."""
+        """Release the storage's files."""
 
 
 StorageEngine: TypeAlias = Callable[[str], Storage]
@@ -37,19 +40,19 @@ StorageEngine: TypeAlias = Callable[[str], Storage]
 
 
 class MemoryStorage(MemoryBackend):
-    """Storage that ends with the process."""
+    """A `Storage` in memory, whose contents are lost when the process ends."""
 
     _checkpoint: bytes | None = None
 
     def apply(self, deleted: Sequence[KeyRange], changes: Changes, checkpoint: bytes) -> None:
-        """See `Storage`."""
+        """Delete the ranges, then make the changes and set the checkpoint."""
         for start, stop in deleted:
             self.delete_range(start, stop)
         self.write(changes)
         self._checkpoint = checkpoint
 
     def checkpoint(self) -> bytes | None:
-        """See `Storage`."""
+        """Return the checkpoint of the last `apply`, or None if there was none."""
         return self._checkpoint
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
-"""One store of one task: committed storage, and the writes since the last commit above it.
+"""One store of one task: its committed storage, overlaid by the writes since the last commit.
 
-Storage only ever holds committed state, with the changelog offset that it reflects. So a crash or an
-aborted transaction costs a replay of the changelog's tail, never a full restore.
+The storage only ever holds committed state, together with the changelog offset that this state
+reflects. So after a crash or an aborted transaction, the changelog is replayed from that offset,
+and the store never needs a full restore.
 """
 
 from __future__ import annotations
@@ -16,25 +17,25 @@ from barnabas.streams.errors import StorageError
 from barnabas.streams.state.storage import Changes, KeyRange, Storage
 
 _ENTRY_BYTES: Final = 150
-"""What Python needs for a dict entry and two `bytes`, apart from their content."""
+"""The estimated memory overhead of one uncommitted write: a dict entry and two `bytes` objects."""
 
 
 class Checkpoint(NamedTuple):
-    """How much of its changelog a store reflects."""
+    """The position in its changelog up to which a store's committed contents are current."""
 
     topic_id: str
-    """A changelog that was deleted and made again has another id."""
+    """The changelog's topic id, which reveals if the topic was deleted and created again."""
     offsets: Mapping[int, int]
     """The next offset to apply, by partition. Only a global store has several."""
     written_ms: int
 
     def encode(self) -> bytes:
-        """As JSON."""
+        """Return the checkpoint as JSON."""
         return json.dumps(self._asdict()).encode()
 
     @classmethod
     def decode(cls, data: bytes | None) -> Checkpoint:
-        """The reverse of `encode`; None is a store that has never committed."""
+        """Parse the result of `encode`. None gives the checkpoint of a store that has no commit."""
         if data is None:
             return cls("", {}, 0)
         found = json.loads(data)
@@ -43,21 +44,24 @@ class Checkpoint(NamedTuple):
 
 
 class LocalStore:
-    """A `Backend`. `open_storage(wipe)` opens the storage, deleting its files first if `wipe`."""
+    """A `Backend` that holds writes in memory until `commit`. Reads see those writes.
+
+    `open_storage(wipe)` must open the storage, first deleting its files if `wipe` is true.
+    """
 
     def __init__(self, open_storage: Callable[[bool], Storage]) -> None:
         self._open = open_storage
         self._storage = open_storage(False)
         self.checkpoint = Checkpoint.decode(self._storage.checkpoint())
         self.failure: StorageError | None = None
-        """Kept here because a user's error handler may swallow it."""
+        """The storage's last error. It is kept because a user's error handler may swallow it."""
         self.uncommitted_bytes = 0
         self._changes: dict[bytes, bytes | None] = {}
         self._order: SortedList[bytes] | None = None
         self._deleted: list[KeyRange] = []
 
     def get(self, key: bytes, /) -> bytes | None:
-        """See `Backend`."""
+        """Return the value of `key`, or None. Uncommitted writes take priority over the storage."""
         if key in self._changes:
             return self._changes[key]
         if self._deleted and self._in_deleted_range(key):
@@ -72,7 +76,7 @@ class LocalStore:
         return any(start <= key < stop for start, stop in self._deleted)
 
     def write(self, changes: Changes, /) -> None:
-        """See `Backend`."""
+        """Add changes to the uncommitted writes. A value of None deletes its key."""
         mine, order = self._changes, self._order
         if order is not None:
             order.update([key for key in changes if key not in mine])
@@ -80,7 +84,8 @@ class LocalStore:
         content = sum(map(len, changes)) + sum(map(len, filter(None, changes.values())))
         self.uncommitted_bytes += content + _ENTRY_BYTES * len(changes)
         if order is not None:
-            # A store that is used as a queue would scan past its own tombstones again and again.
+            # Drop a tombstone if the storage does not have its key. Otherwise a store that is used
+            # as a queue would scan past the same tombstones again and again.
             for key in [key for key, value in changes.items() if value is None]:
                 del mine[key]
                 if self.get(key) is None:
@@ -89,7 +94,7 @@ class LocalStore:
                     mine[key] = None
 
     def delete_range(self, start: bytes, stop: bytes, /) -> None:
-        """See `Backend`."""
+        """Delete the entries with start <= key < stop. The storage changes at the next commit."""
         if start >= stop:
             return
         for key in [key for key in self._changes if start <= key < stop]:
@@ -107,7 +112,10 @@ class LocalStore:
     def scan(
         self, start: bytes, stop: bytes | None, limit: int, reverse: bool = False, /
     ) -> list[tuple[bytes, bytes]]:
-        """See `Backend`. Merges the uncommitted changes into one page of storage after another."""
+        """Return the first `limit` entries with start <= key < stop, or with `reverse` the last.
+
+        The storage is read a page at a time, and the uncommitted changes are merged into each page.
+        """
         if self._order is None:
             self._order = SortedList(self._changes)
         found: list[tuple[bytes, bytes]] = []
@@ -139,7 +147,10 @@ class LocalStore:
         limit: int,
         reverse: bool,
     ) -> list[tuple[bytes, bytes]]:
-        """`rows` are all that storage has in the range. Right for the first `limit` entries."""
+        """Merge the uncommitted changes into `rows`, which are all the storage's rows in the range.
+
+        Only the first `limit` entries of the result are certain to be correct.
+        """
         assert self._order is not None
         if self._deleted:
             rows = [(key, value) for key, value in rows if not self._in_deleted_range(key)]
@@ -171,7 +182,7 @@ class LocalStore:
         self.uncommitted_bytes = 0
 
     def wipe(self) -> None:
-        """Delete everything."""
+        """Delete the store's contents and its checkpoint, and open it again empty."""
         self.close()
         self.checkpoint = Checkpoint.decode(None)
         self.failure = StorageError("the store could not be created again")
