@@ -22,7 +22,7 @@ VARIABLE = "_BARNABAS_COMPLETE"
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def command(ctx: click.Context, shell: str) -> None:
-    """Print a script that teaches SHELL to complete barnabas' commands and options."""
+    """Print a script with which SHELL completes the commands and options of barnabas."""
     found = get_completion_class(shell)
     if found is None:
         raise Failure(f"There is no completion for {shell}.")

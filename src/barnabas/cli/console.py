@@ -36,7 +36,7 @@ _OWN_SETTINGS = ("connect", "streams", "schema.registry", "read.only")
 
 
 def url(text: str) -> str:
-    """The type of options that take a URL or HOST:PORT."""
+    """A click type for options that take a URL or HOST:PORT."""
     text = text if "://" in text else f"http://{text}"
     parts = urlsplit(text)
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
@@ -53,13 +53,18 @@ def url(text: str) -> str:
         "BARNABAS_CONSOLE_LOGIN=ada:secret barnabas console --host 0.0.0.0 --tls site.pem",
     ),
 )
-@click.option("--host", default="localhost", show_default=True, help="Others need a login.")
+@click.option(
+    "--host",
+    default="localhost",
+    show_default=True,
+    help="The address to listen on. Any other than loopback needs a login.",
+)
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
     default=DEFAULT_PORT,
     show_default=True,
-    help="0: any.",
+    help="The port to listen on. 0 takes any free port.",
 )
 @click.option(
     "--login",
@@ -79,7 +84,7 @@ def url(text: str) -> str:
     help="The PEM file of the key, if --tls has only the certificate.",
 )
 @click.option(
-    "--name", type=filled, default="default", help="What the page calls the cluster of -b."
+    "--name", type=filled, default="default", help="The name shown for the cluster at -b."
 )
 @click.option(
     "--cluster",
@@ -208,7 +213,10 @@ def _has_credentials(config: ConsoleConfig) -> bool:
 
 
 def _other(first: ConsoleConfig, name: str, place: str) -> ConsoleConfig:
-    """Another cluster. It gets none of the first one's client settings: they may hold a password."""
+    """Build the config of a cluster given with --cluster. `place` is its address or its file.
+
+    It inherits none of the first cluster's client settings, because they may hold a password.
+    """
     given = {BOOTSTRAP_SERVERS: place}
     if place.endswith(".properties") or os.path.exists(place):
         given = {key: value.strip() for key, value in load_properties(place, Exit.USAGE).items()}
@@ -237,7 +245,7 @@ def _other(first: ConsoleConfig, name: str, place: str) -> ConsoleConfig:
 
 @contextmanager
 def _settings_of(given: GivenSettings) -> Iterator[None]:
-    """Within the block, `given` stands in for -X and --command-config."""
+    """Within the block, use `given` instead of the settings from -X and --command-config."""
     meta, before = click.get_current_context().meta, given_settings()
     meta["barnabas.settings"] = given
     try:

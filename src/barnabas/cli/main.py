@@ -1,4 +1,4 @@
-"""`barnabas`: the commands, the first screen, and what happens when one fails."""
+"""The `barnabas` command: lists the subcommands, runs one, and turns errors into exit codes."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ _COMMANDS = {
     "produce": ("barnabas.cli.records.produce", "Send lines or JSON from stdin to a topic."),
     "consume": ("barnabas.cli.records.consume", "Print a topic's records."),
     "groups": ("barnabas.cli.admin.groups", "Consumer groups: members, lag, offsets."),
-    "queues": ("barnabas.cli.admin.queues", "Create job queues; list the jobs given up."),
-    "dlq": ("barnabas.cli.records.dlq", "Dead letters: list, show, send back."),
+    "queues": ("barnabas.cli.admin.queues", "Create job queues, and list their failed jobs."),
+    "dlq": ("barnabas.cli.records.dlq", "List, show and resend dead-letter records."),
     "transactions": (
         "barnabas.cli.admin.transactions",
-        "Transactions: list, describe, find what hangs, abort.",
+        "List, describe and abort transactions; find hanging ones.",
     ),
     "configs": ("barnabas.cli.admin.configs", "Describe and alter configs."),
-    "acls": ("barnabas.cli.admin.acls", "Decide who may do what."),
+    "acls": ("barnabas.cli.admin.acls", "Manage access control lists (ACLs)."),
     "users": ("barnabas.cli.admin.users", "Add and remove users that log in with SCRAM."),
-    "quotas": ("barnabas.cli.admin.quotas", "Limit what clients may use."),
+    "quotas": ("barnabas.cli.admin.quotas", "Manage client quotas."),
     "cluster": (
         "barnabas.cli.cluster.command",
-        "Describe the cluster: brokers, quorum, features.",
+        "Start a local cluster; describe, rebalance or resize one.",
     ),
     "streams": ("barnabas.cli.streams.command", "Run, describe and reset stream applications."),
     "connect": ("barnabas.cli.connect.command", "Move data between Kafka and files or databases."),
@@ -45,15 +45,24 @@ _COMMANDS = {
     "registry": ("barnabas.cli.registry", "Run a schema registry."),
     "backup": ("barnabas.cli.backup.command", "Back up a cluster, and restore it."),
     "adopt": ("barnabas.cli.node.adopt", "Take over a copied node, a store or stray records."),
-    "recover-metadata": ("barnabas.cli.node.recover_metadata", "Go on from restored metadata."),
+    "recover-metadata": (
+        "barnabas.cli.node.recover_metadata",
+        "Let brokers start from restored metadata.",
+    ),
     "zookeeper": ("barnabas.cli.node.zookeeper", "Import a cluster that ran on ZooKeeper."),
     "bench": ("barnabas.cli.bench.command", "Measure throughput and latency."),
     "doctor": ("barnabas.cli.doctor.command", "Find what is wrong or risky, with the fix."),
-    "container": ("barnabas.cli.node.container", "What the container image runs."),
+    "container": (
+        "barnabas.cli.node.container",
+        "The container image's entry point and health check.",
+    ),
     "health": ("barnabas.cli.node.health", "Ask a node whether it is alive and ready."),
-    "log": ("barnabas.cli.log.command", "Log directories, and what is in their files."),
+    "log": ("barnabas.cli.log.command", "Inspect log directories and their files."),
     "random-uuid": ("barnabas.cli.node.random_uuid", "Print a random id."),
-    "scripts": ("barnabas.cli.scripts.command", "Install kafka-topics.sh and its relatives."),
+    "scripts": (
+        "barnabas.cli.scripts.command",
+        "Install kafka-topics.sh and Kafka's other scripts.",
+    ),
     "completion": ("barnabas.cli.completion", "Print a completion script for a shell."),
     "version": ("barnabas.cli.version", "Print the version."),
 }
@@ -122,13 +131,18 @@ def main() -> NoReturn:
 
         code = Exit.BROKEN_PIPE if is_closed_pipe(error) else _failed(error)
     if code != Exit.OK:
-        # The interpreter flushes once more at its end; give it somewhere to flush to.
+        # The interpreter flushes stdout again at exit. Point it at the null device, so that this
+        # flush cannot fail.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     sys.exit(code)
 
 
 def _prepare_process() -> None:
-    """Most runs need none of this, and `--help` is quicker without importing the host."""
+    """Switch the standard streams to UTF-8 on Windows, and watch the parent of a child process.
+
+    This is called only when needed, because `--help` is quicker without importing the package
+    `host`.
+    """
     from barnabas.host.subprocesses.parents import watch_lifeline
     from barnabas.host.system.stdio import use_utf8
 
@@ -153,7 +167,7 @@ def run(arguments: list[str]) -> int:
 
 
 def _failed(error: Exception) -> int:
-    """Print the error. Raises it again if it is a bug."""
+    """Print the error and return its exit code. An unexpected error is a bug, and is raised again."""
     from barnabas.cli.common.explain import explain
 
     failure = explain(error)

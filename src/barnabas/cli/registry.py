@@ -31,7 +31,10 @@ _FILE = click.Path(exists=True, dir_okay=False)
 
 @click.group("registry", epilog=examples("barnabas registry start -b localhost:9092"))
 def command() -> None:
-    """Run a schema registry. `barnabas start --registry` runs one together with a node."""
+    """Run a schema registry.
+
+    To run one together with a node, use `barnabas start --registry`.
+    """
 
 
 @command.command(
@@ -42,19 +45,31 @@ def command() -> None:
         "barnabas registry start --command-config admin.properties --cluster-logins --tls site.pem",
     ),
 )
-@click.option("--host", default="localhost", show_default=True, help="Others need a login.")
+@click.option(
+    "--host",
+    default="localhost",
+    show_default=True,
+    help="The address to listen on. Any other than loopback needs a login.",
+)
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
     default=DEFAULT_PORT,
     show_default=True,
-    help="0: any.",
+    help="The port to listen on. 0 takes any free port.",
 )
-@click.option("--topic", type=filled, default=TOPIC, show_default=True, help="Stores the schemas.")
+@click.option(
+    "--topic",
+    type=filled,
+    default=TOPIC,
+    show_default=True,
+    help="The topic that stores the schemas.",
+)
 @click.option(
     "--replication-factor",
     type=click.IntRange(1, 32_767),
-    help="Of the topic, if it is new. Default: the number of brokers, up to three.",
+    help="The topic's replication factor, if it has to be created. Default: the number of "
+    "brokers, up to three.",
 )
 @click.option(
     "--compatibility",
@@ -62,21 +77,23 @@ def command() -> None:
     default="BACKWARD",
     metavar="LEVEL",
     show_default=True,
-    help="The level where none is configured. Give all instances the same.",
+    help="The compatibility level to use where none is configured. Give all instances the same "
+    "one.",
 )
 @click.option(
     "--login",
     metavar="USER:PASSWORD",
     envvar="BARNABAS_REGISTRY_LOGIN",
     show_envvar=True,
-    help="Require a login; this one may change schemas. Other users can see a command line.",
+    help="Require a login, and let this one change schemas. Prefer the variable: other users "
+    "can see a command line.",
 )
 @click.option(
     "--read-login",
     metavar="USER:PASSWORD",
     envvar="BARNABAS_REGISTRY_READ_LOGIN",
     show_envvar=True,
-    help="Require a login; this one may only read.",
+    help="Require a login, and let this one only read.",
 )
 @click.option(
     "--cluster-logins",
@@ -113,8 +130,8 @@ def start(
 ) -> None:
     """Serve Confluent's schema registry API from a topic of Barnabas or Apache Kafka.
 
-    It takes Avro, Protobuf and JSON Schema. Any number of instances can share the topic, and each
-    takes writes. Ctrl-C stops it.
+    The registry supports Avro, Protobuf and JSON Schema. Any number of instances can share the
+    topic, and each accepts writes. Ctrl-C stops it.
     """
     require_extra()
     from barnabas.cli.common.client_settings import client_settings
@@ -160,6 +177,7 @@ def _passwords(login: str | None) -> dict[str, str]:
 
 
 async def _until(stop: asyncio.Event, work: Coroutine[object, object, None]) -> None:
+    """Run `work` until it ends or `stop` is set."""
     working, stopped = asyncio.create_task(work), asyncio.create_task(stop.wait())
     await asyncio.wait({working, stopped}, return_when=asyncio.FIRST_COMPLETED)
     stopped.cancel()
@@ -196,7 +214,8 @@ async def _open(stack: AsyncExitStack, config: TopicConfig, deadline_ms: int) ->
         try:
             return await stack.enter_async_context(open_store(config))
         except (UnusableTopic, *CLIENT_ERRORS) as error:
-            # A topic that can't be created has a cause, such as brokers that are not up yet.
+            # An `UnusableTopic` with a `__cause__` means that the topic could not be created, for
+            # example because brokers are not up yet. Only that case is retried.
             if isinstance(error, UnusableTopic):
                 if error.__cause__ is None or monotonic_ms() >= deadline_ms:
                     raise CannotStart(f"The registry can't start: {sentence(error)}") from None

@@ -59,9 +59,15 @@ _FILE_FORMATS: Final = ("json", "jsonl", "csv", "parquet")
     metavar="ZONE",
     default="UTC",
     show_default=True,
-    help="The zone of times without one, in --from, --until and the query, such as Asia/Tokyo.",
+    help="The time zone, such as Asia/Tokyo, for times in --from, --until and the query that "
+    "have none.",
 )
-@click.option("-w", "--watch", is_flag=True, help="Run it again and again, with new records.")
+@click.option(
+    "-w",
+    "--watch",
+    is_flag=True,
+    help="Repeat the query until Ctrl-C, including new records each time.",
+)
 @click.option(
     "--interval",
     type=click.FloatRange(0.05, 86_400),
@@ -76,14 +82,16 @@ _FILE_FORMATS: Final = ("json", "jsonl", "csv", "parquet")
     type=click.Choice(["table", *_FILE_FORMATS]),
     help="How to print the result. Default: table, or the extension of --file.",
 )
-@click.option("--file", type=click.Path(dir_okay=False, path_type=Path), help="Write it here.")
+@click.option(
+    "--file", type=click.Path(dir_okay=False, path_type=Path), help="Write the result to this file."
+)
 @click.option("--keep-unparsed", is_flag=True, help="Keep values that are not JSON, in _value.")
 @click.option(
     "--memory-limit",
     default="384MB",
     show_default=True,
     metavar="SIZE",
-    help="Larger sorts, joins and groups spill to $TMPDIR.",
+    help="The query's memory limit. Larger sorts, joins and groupings spill to $TMPDIR.",
 )
 @format_options
 @bootstrap_option
@@ -105,8 +113,8 @@ def command(
 ) -> None:
     """Run a query in DuckDB's SQL over the committed records of topics.
 
-    A topic is a table. The fields of its JSON values are columns, beside _key, _timestamp,
-    _partition, _offset and _headers. Put names with - or . in double quotes.
+    Each topic is a table. The fields of its JSON values are columns, in addition to _key,
+    _timestamp, _partition, _offset and _headers. Put names that contain - or . in double quotes.
     """
     form = _format(output, file, watch)
     first = option_position("--from", start, time_zone)
@@ -159,11 +167,16 @@ def command(
 
 @contextmanager
 def _quick_imports() -> Iterator[None]:
-    """Imports are most of a peek's time. Modules are never garbage, so the collector skips them."""
+    """Speed up the imports in the block, which take most of the time of a small query.
+
+    Modules never become garbage, so the garbage collector is off during the block and skips them
+    afterwards.
+    """
     if "barnabas.sql" in sys.modules:
         yield
         return
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # pyarrow imports numpy, whose threads spin
+    # Pyarrow imports numpy, whose idle BLAS threads would spin and waste processor time.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     gc.disable()
     try:
         yield
@@ -174,7 +187,7 @@ def _quick_imports() -> Iterator[None]:
 
 @contextmanager
 def _sigterm_as_interrupt() -> Iterator[None]:
-    """Unwind as after Ctrl-C, so that the local copies of the topics are deleted."""
+    """Treat SIGTERM like Ctrl-C, so that the session still deletes its local copies of the topics."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -202,7 +215,8 @@ def _deliver(result: Result, form: str, file: Path | None) -> None:
     elif file is None:
         _write(result, form, sys.stdout.buffer)
     else:
-        # A failed query must not destroy the previous file. Devices and pipes are written in place.
+        # Write to a temporary file, so that a failed query does not destroy the previous result.
+        # Devices and pipes are written directly.
         is_special = file.exists() and not file.is_file()
         draft = file if is_special else file.with_name(f".{file.name}.partial")
         try:

@@ -17,7 +17,10 @@ from barnabas.server.datapath import COMPILED, FORM
 )
 @output_option
 def command(output: str) -> None:
-    """Print the version of Barnabas, of the Kafka it speaks and of Python, and the kernels' form."""
+    """Print the versions of Barnabas, its Kafka protocol and Python.
+
+    The output also says whether the kernels, which process record batches, are compiled.
+    """
     facts = {
         "version": __version__,
         "kafka": "4.4",

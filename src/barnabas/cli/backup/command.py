@@ -64,7 +64,8 @@ def command() -> None:
     """Back up a running cluster, Barnabas or Apache Kafka, and restore it.
 
     LOCATION is a folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix. Buckets
-    need the extra `cloud`, and take their keys from the environment, such as AWS_ACCESS_KEY_ID.
+    need the extra `cloud`, and take their credentials from environment variables such as
+    AWS_ACCESS_KEY_ID.
     """
 
 
@@ -105,27 +106,34 @@ def _listener(
 @location_options
 @click.option("--topic", "topics", multiple=True, help="Only this topic or pattern. Repeatable.")
 @click.option(
-    "--exclude", multiple=True, callback=_patterns, help="Not this topic or pattern. Repeatable."
+    "--exclude",
+    multiple=True,
+    callback=_patterns,
+    help="Leave out this topic or pattern. Repeatable.",
 )
-@key_option("Also take the logins and the CA, encrypted with this file's key. Needs a super user.")
+@key_option(
+    "Also back up the logins and the CA, encrypted with the key in this file. Needs a super user."
+)
 @click.option(
     "--schemas-topic",
     default=SCHEMAS,
     show_default=True,
-    help="The schema registry's topic. It is taken even if --topic does not match it.",
+    help="The schema registry's topic. It is backed up even if --topic does not match it.",
 )
 @click.option(
     "--every",
     metavar="SPAN",
     callback=quantity(MS, "30s, 5m, 1h or 1d"),
-    help="Keep running, and start a backup this often: 30s, 5m, 1h. A restart keeps the schedule.",
+    help="Keep running, and start a backup at this interval, such as 30s, 5m or 1h. A restart "
+    "keeps the schedule.",
 )
 @click.option("--keep", type=click.IntRange(1), help="Delete all but this many latest backups.")
 @click.option(
     "--keep-for",
     metavar="SPAN",
     callback=quantity(MS, "12h or 30d"),
-    help="Delete older backups: 30d. With --keep, a backup stays if either keeps it.",
+    help="Delete backups older than this, such as 30d. With --keep, a backup stays if either "
+    "option keeps it.",
 )
 @click.option(
     "--keep-lost",
@@ -133,13 +141,14 @@ def _listener(
     default="7d",
     show_default=True,
     callback=quantity(MS, "0, 12h or 30d", zero=True),
-    help="Keep the last backup of records that vanished early at least this long.",
+    help="If records disappear early, as when a topic is deleted or purged, keep the last "
+    "backup that has them for at least this long.",
 )
 @click.option(
     "--throttle",
     metavar="BYTES",
     callback=quantity(_BYTES, "500kB, 50MB or 1GB"),
-    help="Read at most this much a second: 50MB.",
+    help="Read at most this many bytes a second, such as 50MB.",
 )
 @click.option("--full", is_flag=True, help="Copy everything again, and reuse nothing.")
 @click.option(
@@ -151,7 +160,8 @@ def _listener(
     "--metrics-listener",
     metavar="[HOST:]PORT",
     callback=_listener,
-    help="Serve /metrics there: PORT on loopback, :PORT on every address.",
+    help="Serve /metrics at this address. PORT alone listens on loopback, and :PORT on every "
+    "address.",
 )
 @bootstrap_option
 def create(
@@ -174,9 +184,11 @@ def create(
 ) -> None:
     """Take a backup. A later run copies only what is new.
 
-    It has the records, the progress of groups, configs, ACLs, quotas and schemas of one moment, and
-    each transaction is whole or absent. If a topic cannot be read, the backup is partial and the
-    exit code is 1. With --every, only a first run that stores nothing ends the command.
+    A backup holds the records, group offsets, configs, ACLs, quotas and schemas as of one point in
+    time. Each transaction is included either completely or not at all.
+
+    If a topic cannot be read, the backup is partial and the exit code is 1. With --every, the
+    command keeps running after a failure, unless its first run fails without storing a backup.
     """
     repository = open_repository(location, store_options, store_wait)
     policy = Policy(keep, keep_for, keep_lost)
@@ -191,14 +203,19 @@ def create(
     )
     schedule = _Schedule(repository, options, policy, metrics_file)
     settings = client_settings(bootstrap, "admin", {"client.id": "barnabas-backup"})
-    # A broker may send any batch that it has accepted.
+    # Do not limit the size of responses. A backup must be able to read any batch that a broker has
+    # accepted.
     config = replace(admin_settings(settings, {}).client, max_response_bytes=MAX_INT32)
     with _serving(schedule.runs, metrics_listener), plain_errors():
         with_cluster(bootstrap, lambda to: schedule.run(to, every), config=config)
 
 
 class _Schedule:
-    """The runs of one `create`. Each omission is printed once."""
+    """Takes the backups of one `backup create` command, once or at intervals.
+
+    An omission (something that a backup lacks) is printed when it first appears, and not again for
+    each run.
+    """
 
     def __init__(
         self, repository: Repository, options: Options, policy: Policy, metrics_file: Path | None
@@ -224,16 +241,20 @@ class _Schedule:
                 note("Trying again at the next interval.")
                 self.runs.failed += 1
                 if self.runs.completed:
-                    with suppress(OSError):  # the next backup reports it
+                    with suppress(OSError):  # the next successful backup reports this error
                         _write_metrics(self._metrics_file, self.runs)
             if every_ms is None:
                 return
             await cluster.ports.clock.sleep(max(began + every_ms - monotonic_ms(), 0))
 
     async def _wait_until_due(self, cluster: Cluster, every_ms: int) -> bool:
-        """Keep the schedule of an earlier process, so that a restart costs none of the kept backups.
+        """Wait until the next backup is due, going by the time of the last stored one.
 
-        False if a backup is due now. That run also reports what is wrong with the location.
+        Otherwise each restart would take an extra backup, and `--keep` would delete an older one
+        for it.
+
+        Returns False without waiting if a backup is due now. That includes a location that cannot
+        be read, because the backup then reports the problem.
         """
         await cluster.retrying(cluster.refresh)
         found = await cluster.ports.executor.run(self._last_backups)
@@ -242,7 +263,8 @@ class _Schedule:
         last, age_ms = found[0], wall_ms() - found[0].time_ms
         if not found[-1].failures:
             self.runs.resume(found[-1])
-        if not -_CLOCK_SKEW_MS < age_ms < every_ms:  # one from the future has a wrong date
+        # A backup that is dated in the future has a wrong date, so do not wait for it.
+        if not -_CLOCK_SKEW_MS < age_ms < every_ms:
             return False
         _write_metrics(self._metrics_file, self.runs)
         wait_ms = every_ms - max(age_ms, 0)
@@ -254,7 +276,10 @@ class _Schedule:
         return True
 
     def _last_backups(self) -> list[Manifest]:
-        """The last backup, and if that is partial the last complete one, as far as they are readable."""
+        """The manifest of the last backup and, if that is partial, of the last complete one.
+
+        Manifests that cannot be read are left out.
+        """
         found: list[Manifest] = []
         with suppress(DamagedObject, FileNotFoundError):
             found += map(self._repository.manifest, self._repository.numbers()[-1:])
@@ -304,7 +329,7 @@ class _Schedule:
             raise
 
     async def _create_or_free_space(self, cluster: Cluster, options: Options) -> Created:
-        """In a full folder old backups are deleted even without a new one, so that the next may fit."""
+        """Take a backup. If the store is full, delete old backups so that the next attempt may fit."""
         try:
             return await create_backup(cluster, self._repository, options)
         except OSError as error:
@@ -339,7 +364,10 @@ def _write_metrics(path: Path | None, runs: BackupRuns) -> None:
 @location_options
 @output_option
 def list_(location: str, store_options: tuple[str, ...], store_wait: int, output: str) -> None:
-    """List the backups, oldest first. JSON and YAML also name the topics and omissions."""
+    """List the backups, oldest first.
+
+    JSON and YAML output also show each backup's topics, and what the backup lacks.
+    """
     repository = open_repository(location, store_options, store_wait)
     rows: list[dict[str, object]] = []
     cells: list[tuple[object, ...]] = []
@@ -348,7 +376,7 @@ def list_(location: str, store_options: tuple[str, ...], store_wait: int, output
     with plain_errors():
         for number in repository.numbers():
             try:
-                with suppress(FileNotFoundError):  # pruned meanwhile
+                with suppress(FileNotFoundError):  # the backup was deleted after it was listed
                     each = repository.manifest(number)
                     rows.append(_summary(each))
                     size = size_text(each.size)
@@ -399,7 +427,9 @@ def _summary(manifest: Manifest) -> dict[str, object]:
 @command.command(epilog=examples("barnabas backup verify s3://backups/prod --at -1d"))
 @location_options
 @choice_options
-@click.option("--quick", is_flag=True, help="Check only that each object is there, with its size.")
+@click.option(
+    "--quick", is_flag=True, help="Check only that each object exists and has the right size."
+)
 def verify(
     location: str,
     store_options: tuple[str, ...],
@@ -408,7 +438,10 @@ def verify(
     at: str | None,
     quick: bool,
 ) -> None:
-    """Read a backup and check its checksums. Exit code 6: an object is missing or damaged."""
+    """Read a backup and check its checksums.
+
+    The exit code is 6 if an object is missing or damaged.
+    """
     repository = open_repository(location, store_options, store_wait)
     problems = 0
     with plain_errors():

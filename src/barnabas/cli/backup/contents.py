@@ -1,4 +1,4 @@
-"""Selects the topics of a restore, and says what it brings back and what it cannot."""
+"""Selects the topics to restore, and describes what a backup contains and what it lacks."""
 
 from __future__ import annotations
 
@@ -27,9 +27,13 @@ def selected(
     *,
     with_schemas: bool,
 ) -> Manifest:
-    """`manifest` with only the chosen topics. Raises `Failure`."""
+    """Return a copy of `manifest` with only the chosen topics.
+
+    `with_schemas` includes the schema registry's topic even if no pattern matches it. Raises
+    `Failure` if a pattern matches no topic.
+    """
     names = {topic.name for topic in manifest.topics}
-    for name in names:  # names become paths
+    for name in names:  # the names will be used in file paths
         check_topic_name(name)
     for pattern in (*patterns, *(each for each in exclude if each not in NEVER_COPIED)):
         if not any(fnmatchcase(name, pattern) for name in names):
@@ -56,7 +60,7 @@ def _newest_first(repository: Repository) -> Iterator[Manifest]:
 
 
 def _where_to_find(repository: Repository, pattern: str) -> str:
-    """A hint for a topic that was deleted before the chosen backup."""
+    """A hint for a topic that the chosen backup lacks. It names the last backup that has it."""
     for each in _newest_first(repository):
         if any(fnmatchcase(topic.name, pattern) for topic in each.topics):
             return f"The last backup that has it is {each.number}. Pick it with --backup {each.number}."
@@ -88,7 +92,9 @@ def described(repository: Repository, manifest: Manifest) -> Iterator[str]:
     for loss in manifest.losses:
         if loss.backup in existing and loss.backup != manifest.number:
             yield f"warning: {loss}"
-    if manifest.security is None:  # earlier releases recorded no losses
+    # This backup is from an earlier release, which did not record lost records. Look for topics
+    # that were deleted and created again.
+    if manifest.security is None:
         ids = {topic.name: topic.id for topic in manifest.topics}
         for other in _newest_first(repository):
             for name in [t.name for t in other.topics if ids.get(t.name, t.id) != t.id]:
@@ -97,6 +103,6 @@ def described(repository: Repository, manifest: Manifest) -> Iterator[str]:
 
 
 def failure_lines(manifest: Manifest) -> Iterator[str]:
-    """What makes a backup partial."""
+    """Yield a message for each topic that the backup could not read."""
     for topic, reason in manifest.failures.items():
         yield f"Backup {manifest.number} is partial. It could not read {topic}: {reason}"

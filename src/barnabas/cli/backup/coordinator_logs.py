@@ -1,4 +1,7 @@
-"""The records with which the coordinators of a restored cluster start. The same on every node."""
+"""Builds the records of `__consumer_offsets` and `__share_group_state` for a restored cluster.
+
+The records depend only on the backup and the topic ids, so every node builds the same ones.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ _GROUP_EPOCH: Final = 1
 
 
 class Keyed(NamedTuple):
-    """A record, and the coordinator key that decides its partition."""
+    """A coordinator's record, with the key (such as the group id) that decides its partition."""
 
     coordinator_key: str
     key: Message
@@ -46,7 +49,10 @@ class Keyed(NamedTuple):
 
 
 def group_records(manifest: Manifest, ids: Mapping[str, bytes]) -> Iterator[Keyed]:
-    """For `__consumer_offsets`. Offsets never expire, because the backup may be old."""
+    """Yield the records for `__consumer_offsets`: committed offsets and share groups.
+
+    The offsets are set never to expire, because the backup may be old.
+    """
     for each in manifest.offsets:
         commit = OffsetCommitValue(each.offset, -1, each.metadata, manifest.time_ms, _NEVER_MS)
         yield Keyed(each.group, OffsetCommitKey(*each[:3]), commit, 1)
@@ -61,7 +67,7 @@ def group_records(manifest: Manifest, ids: Mapping[str, bytes]) -> Iterator[Keye
 
 
 def share_records(manifest: Manifest, ids: Mapping[str, bytes]) -> Iterator[Keyed]:
-    """For `__share_group_state`."""
+    """Yield the records for `__share_group_state`: one snapshot for each group and partition."""
     epochs = {key[::2]: p.leader_epoch for t in manifest.topics for key, p in t.copies()}
     for each in manifest.shares:
         key = ShareKey(each.group, ids[each.topic], each.partition)
@@ -78,7 +84,7 @@ def share_records(manifest: Manifest, ids: Mapping[str, bytes]) -> Iterator[Keye
 
 
 def placed(records: Iterable[Keyed], partitions: int, time_ms: int) -> list[list[NewRecord]]:
-    """The encoded records of each partition."""
+    """Encode the records, and return a list of them for each partition of the coordinator's topic."""
     found: list[list[NewRecord]] = [[] for _ in range(partitions)]
     for each in records:
         record = encode_key(each.key), encode_value(each.value, each.version), time_ms, ()

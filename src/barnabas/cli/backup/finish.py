@@ -1,4 +1,8 @@
-"""`barnabas backup finish`."""
+"""`barnabas backup finish`: ends the pause, during which restored topics keep all their records.
+
+A restore turns retention and tiering off, and stores each topic's original configs as a `Pause`
+(`backup/pauses.py`). This command applies those configs and deletes the `Pause`.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +41,9 @@ from barnabas.client.cluster import Cluster
     "--without",
     type=click.Choice(["retention", "tiering"]),
     multiple=True,
-    help="Leave this off for good. Repeatable.",
+    help="Leave this switched off permanently. Repeatable.",
 )
-@click.option("--cluster-id", metavar="ID", help="Refuse any other cluster.")
+@click.option("--cluster-id", metavar="ID", help="Fail unless the cluster has this id.")
 @yes_option
 @bootstrap_option
 def finish(
@@ -52,7 +56,7 @@ def finish(
     """Switch retention and tiering on again after a restore.
 
     Records that are older than their topic's retention are then deleted, so let the consumers catch
-    up first. `barnabas doctor` fails until this has run.
+    up first. `barnabas doctor` fails until you have run this command.
     """
     with plain_errors():
         changes, keys = with_cluster(bootstrap, lambda to: _plan(to, topics, without, cluster_id))
@@ -77,7 +81,7 @@ def finish(
 async def _plan(
     cluster: Cluster, patterns: Sequence[str], without: Collection[str], cluster_id: str | None
 ) -> tuple[dict[ConfigResource, list[ConfigChange]], list[bytes]]:
-    """The changes of configs, and the keys of the pauses that they end."""
+    """Return the config changes that end the pauses, and the record keys of those pauses."""
     admin = Admin.over(cluster)
     names = await admin.list_topics()
     if cluster_id not in (None, found := (await admin.describe_cluster()).cluster_id):
@@ -104,7 +108,10 @@ async def _plan(
 
 
 def connection_words(bootstrap: str) -> list[str]:
-    """The options that reach the running command's cluster. -X may hold a password."""
+    """The connection options to put into a suggested command, so that it reaches the same cluster.
+
+    -X settings are left out, because they may hold a password. A note asks the user to add them.
+    """
     given = given_settings()
     if given.flags:
         note("Add your -X settings to the next command.")
@@ -112,7 +119,7 @@ def connection_words(bootstrap: str) -> list[str]:
 
 
 def print_last_step(*words: str) -> None:
-    """Print the command that ends the pause. It is all that a restore writes to stdout."""
+    """Print the command that ends the pause. A restore writes nothing else to stdout."""
     note(
         "Retention and tiered storage are off, so that old records stay. "
         "When the consumers have caught up, switch them on again:"

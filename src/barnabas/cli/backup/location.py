@@ -1,4 +1,4 @@
-"""What the backup commands share: the location's options, the choice of a backup, and errors."""
+"""Code that the backup commands share: their options, the choice of a backup, and errors."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ DAMAGE_HINT = (
 def quantity(
     units: Mapping[str, int], example: str, *, zero: bool = False
 ) -> Callable[[click.Context, click.Parameter, str | None], int | None]:
-    """An option's callback that reads a positive number with one of `units`."""
+    """Make a click callback that parses a positive number followed by one of `units`, such as 5m.
+
+    `units` maps each suffix to its multiplier. With `zero`, 0 is accepted too.
+    """
 
     def parse(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
         if text is None:
@@ -61,21 +64,21 @@ def _key(_context: click.Context, _option: click.Parameter, path: str | None) ->
 
 
 def key_option(text: str) -> Callable[[Command], Command]:
-    """--secrets-key-file (the argument `secrets_key`)."""
+    """A decorator that adds --secrets-key-file. The command gets the key's bytes as `secrets_key`."""
     return click.option(
         "--secrets-key-file", "secrets_key", metavar="FILE", callback=_key, help=text
     )
 
 
 def location_options(command: Command) -> Command:
-    """The argument LOCATION, --store-option (`store_options`) and --store-wait."""
+    """Add the argument LOCATION, and the options --store-option and --store-wait."""
     command = click.option(
         "--store-wait",
         metavar="SPAN",
         default="15m",
         show_default=True,
         callback=quantity(MS, "0, 30s or 1h", zero=True),
-        help="How long to wait out an outage of the store.",
+        help="How long to keep retrying while the object store is unavailable.",
     )(command)
     command = click.option(
         "--store-option",
@@ -88,24 +91,32 @@ def location_options(command: Command) -> Command:
 
 
 def choice_options(command: Command) -> Command:
-    """--backup (the argument `number`) and --at."""
+    """Add --backup and --at, which choose a backup. The command gets --backup as `number`."""
     command = click.option(
-        "--at", metavar="TIME", help="The last backup up to this time: 2026-01-31T12:00:00Z, -2h."
+        "--at",
+        metavar="TIME",
+        help="Use the last backup up to this time, such as 2026-01-31T12:00:00Z or -2h.",
     )(command)
     return click.option(
-        "--backup", "number", type=click.IntRange(1), help="This backup. Default: the last one."
+        "--backup",
+        "number",
+        type=click.IntRange(1),
+        help="Use the backup with this number. Default: the last one.",
     )(command)
 
 
 def open_repository(location: str, store_options: Sequence[str], wait_ms: int) -> Repository:
-    """The backups at `location`. Raises `Failure`."""
+    """Open the backups at `location`. Raises `Failure`.
+
+    For an object store, operations are retried for up to `wait_ms` during an outage.
+    """
     try:
         store = open_object_store(
             location, parse_pairs(store_options, "--store-option"), private=True
         )
     except ValueError as error:
         raise Failure(sentence(error), Exit.USAGE) from None
-    if "://" not in store.url:  # a folder's errors don't pass
+    if "://" not in store.url:  # a local folder's errors are not temporary, so don't retry
         return Repository(store)
     waiting, ended = WaitingStore(store, wait_ms, note), threading.Event()
     waiting.cancelled = ended.is_set
@@ -114,13 +125,19 @@ def open_repository(location: str, store_options: Sequence[str], wait_ms: int) -
 
 
 def wait_until_cancelled(repository: Repository) -> None:
-    """Let Ctrl-C, which cancels the current task, also end the waits of its threads."""
+    """Make Ctrl-C also stop the threads that are waiting for the store to come back.
+
+    Ctrl-C cancels the current task, so those threads are set to check for that.
+    """
     if isinstance(repository.store, WaitingStore) and (task := asyncio.current_task()):
         repository.store.cancelled = task.cancelling
 
 
 def choose(repository: Repository, number: int | None, at: str | None, now_ms: int) -> Manifest:
-    """The backup that --backup or --at names. Raises `Failure`."""
+    """Return the manifest of the backup that --backup or --at names, or else of the latest one.
+
+    Raises `Failure`.
+    """
     at_ms = None if at is None else option_position("--at", at).time_ms(now_ms)
     if at is not None and (at_ms is None or number is not None):
         raise Failure(
@@ -135,10 +152,11 @@ def choose(repository: Repository, number: int | None, at: str | None, now_ms: i
 
 @contextmanager
 def plain_errors() -> Iterator[None]:
-    """Raise the errors of a backup or a restore as `Failure`, with their notes as the hint."""
+    """Turn the errors of a backup or a restore into `Failure`, with their notes as the hint."""
     try:
         yield
-    except KeyboardInterrupt as interrupt:  # its context is the cancellation of the work
+    except KeyboardInterrupt as interrupt:
+        # The notes are on the cancellation of the work, which is the interrupt's `__context__`.
         for each in getattr(interrupt.__context__, "__notes__", ()):
             note(each)
         raise
@@ -165,6 +183,6 @@ def _failure(error: Exception) -> Failure | None:
 
 
 def time_text(time_ms: int) -> str:
-    """A time as --at takes it."""
+    """Format a time in ISO 8601, as --at accepts it."""
     text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
     return text.replace("+00:00", "Z")

@@ -1,7 +1,8 @@
-"""No new location begins below a mount point that has held backups and is not mounted now.
+"""Refuses to start a new backup folder below a mount point whose drive is not mounted.
 
-Such a folder looks new, and backups would fill the disk below it. Each mount point is noted in the
-user's state directory, so a folder that was merely emptied, or another drive at that place, is accepted.
+Without its drive, a backup folder looks new, and backups would fill the disk underneath. So each
+backup records its folder's mount point in the user's state directory. Only the mount point is
+checked, so a folder that was merely emptied is accepted, and so is another drive mounted there.
 """
 
 from __future__ import annotations
@@ -18,8 +19,11 @@ from barnabas.host.files.disk import exists
 
 
 def check_mounted(folder: str) -> None:
-    """Note the folder's mount point, if the user has a writable home. Raises `BackupError`, `OSError`."""
-    is_new = not exists(f"{folder}/{MARK}")  # first, because it triggers an automount
+    """Check that the folder's drive is mounted, and record its mount point for later runs.
+
+    Nothing is recorded unless the user has a writable home. Raises `BackupError` or `OSError`.
+    """
+    is_new = not exists(f"{folder}/{MARK}")  # do this first, because it triggers an automount
     path = Path(os.path.realpath(folder))
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     if not os.path.isabs(state):

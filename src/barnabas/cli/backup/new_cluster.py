@@ -1,6 +1,7 @@
-"""A restore into empty directories: which nodes it builds, and how they are secured.
+"""Plans a restore into empty directories: which nodes to build, and how to secure them.
 
-The backup of a cluster with logins never becomes an open cluster, unless the operator says so.
+The backup of a cluster with logins is never restored as an open cluster, unless the operator gives
+--no-secure. `node_restore.py` writes the files.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class NewCluster(NamedTuple):
 
 
 class Choices(NamedTuple):
-    """The options that both kinds of restore take."""
+    """The options that apply both to a new cluster and to a restore into a running one."""
 
     factor: int | None
     secure: bool | None
@@ -59,7 +60,10 @@ class Choices(NamedTuple):
     on_gap: OnGap | None
 
     def replicas(self, before: int, brokers: int) -> int:
-        """A topic's replication factor. Raises `Failure`."""
+        """The replication factor for a restored topic that had `before` replicas.
+
+        Raises `Failure` if --replication-factor exceeds the number of brokers.
+        """
         if self.factor is not None and self.factor > brokers:
             raise Failure(
                 f"--replication-factor {self.factor} needs {self.factor} brokers.", Exit.USAGE
@@ -94,7 +98,8 @@ def build(
     def write_files() -> None:
         for name in SECURE_FILES if logins.files else ():
             write_private(folder / name, logins.files[name], 0o644 if name == "ca.pem" else 0o600)
-        write_admin_file(folder, DEFAULT_BOOTSTRAP)  # also makes what is missing
+        # This also creates the CA and the passwords, if the backup has none.
+        write_admin_file(folder, DEFAULT_BOOTSTRAP)
 
     if secure:
         plan = plan._replace(before_format=write_files)
@@ -122,7 +127,8 @@ def _node_configs(new: NewCluster) -> list[BrokerConfig]:
     if new.nodes is not None:
         if not data or new.config or new.brokers:
             raise Failure("--nodes needs --data, and excludes --config and --brokers.", Exit.USAGE)
-        voters = {1: (DEFAULT_HOST, DEFAULT_PORT + 1)}  # `cluster up` chooses the real ones
+        # A placeholder: `cluster up` chooses the real voters.
+        voters = {1: (DEFAULT_HOST, DEFAULT_PORT + 1)}
         return [
             BrokerConfig.from_properties(
                 cluster_properties(node, DEFAULT_HOST, DEFAULT_PORT, voters, brokers=new.nodes)
@@ -172,7 +178,12 @@ def _is_alone(config: BrokerConfig, brokers: Sequence[int]) -> bool:
 def _needs_secure_files(
     manifest: Manifest, plan: NodePlan, chosen: bool | None, same_files: bool
 ) -> bool:
-    """Whether to secure the folder as `--secure` does. With `same_files` all nodes get one CA."""
+    """Whether to create the security files in the folder, as `start --secure` does.
+
+    `chosen` is --secure, --no-secure or None. `same_files` is True if all nodes would get the same
+    CA. Raises `Failure` if the options would leave a cluster that was secured unprotected, or if
+    the nodes cannot share a CA.
+    """
     config = plan.config
     if chosen is False or (chosen is None and not manifest.was_secured):
         return False
@@ -240,6 +251,7 @@ def _plan(
         raise Failure(f"--add-scram: {error}.", Exit.USAGE) from None
     users = [UserScramCredentialRecord(**each._asdict()) for each in logins.users]
     records = [*config_records(manifest, config, brokers), *users, *added]
-    # Nodes with and without the logins must not form one cluster.
+    # The cluster id is derived from the restore id. Adding the number of users keeps nodes that
+    # were restored with and without the logins from forming one cluster.
     restore_id = f"{new.restore_id or ports.random.bytes(16).hex()} {len(users)}"
     return NodePlan(config, brokers, factors, configs, records, restore_id, choices.on_gap)

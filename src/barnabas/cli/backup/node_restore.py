@@ -1,11 +1,16 @@
 """Builds a node's log directories from a backup.
 
-Every node of the new cluster computes the same placement from the backup and the list of brokers, and
-writes its own replicas. The cluster id is derived from both, so nodes that were restored differently
-refuse each other. It also depends on the restore's id, as do the topic ids, because each restore
-begins a new history (see `wire.lineage`). `meta.properties` is written last: a node does not start
-on an interrupted restore. The metadata places each replica in a directory whose id only a restore
-writes, so a broker that was formatted instead cannot lead with its empty logs.
+The nodes of the new cluster are restored independently. Each computes the same replica placement
+from the backup and the list of brokers, and writes only its own replicas. These rules keep the
+nodes consistent:
+
+- The cluster id is derived from the backup and the brokers, so nodes that were restored differently
+  refuse each other.
+- The cluster id and the topic ids also depend on the restore id. Each restore begins a new history,
+  in which offsets after the backup are reused for other records (see `wire/lineage.py`).
+- `meta.properties` is written last, so a node does not start on an interrupted restore.
+- The metadata assigns each replica to a directory id that only a restore writes. A broker that was
+  formatted instead of restored therefore cannot become leader with its empty logs.
 """
 
 from __future__ import annotations
@@ -61,9 +66,17 @@ _ALLOWED_NAMES: Final = frozenset({names.LOCK, "lost+found", ".DS_Store"})
 
 
 class NodePlan(NamedTuple):
-    """One node of the new cluster. `factors` and `configs` are by topic;
+    """The plan for restoring one node of the new cluster.
 
-    `records` are further metadata: users and configs. `before_format` runs before a node can start.
+    Attributes:
+        config: The node's configuration.
+        brokers: The ids of all brokers of the new cluster.
+        factors: The replication factor of each topic.
+        configs: The configs of each topic.
+        records: Further metadata records, for users and dynamic configs.
+        restore_id: A text that is the same on all nodes, and different for each restore.
+        on_gap: Called for each damaged object that is skipped. If None, damage fails the restore.
+        before_format: Called after the replicas are written, and before the node can start.
     """
 
     config: BrokerConfig
@@ -100,7 +113,8 @@ def restore_nodes(
 ) -> str:
     """Fill the nodes' empty directories, and return the new cluster id. Blocks.
 
-    After a failure they are empty again. Raises `BackupError`, `DamagedObject`, `OSError`.
+    After a failure the directories are emptied again. Raises `BackupError`, `DamagedObject` or
+    `OSError`.
     """
     plan, disk, now_ms = plans[0], ports.disk, ports.clock.wall_ms()
     shapes = [_shape(plan, topic) for topic in (CONSUMER_OFFSETS, SHARE_STATE)]
@@ -150,7 +164,11 @@ def restore_nodes(
 
 
 def need_empty(disk: Disk, path: str) -> None:
-    """Raises `BackupError`. The bare folders that a failed restore of `--nodes` leaves don't count."""
+    """Raise `BackupError` unless the directory is empty or missing.
+
+    Empty `node-N/data` folders are allowed, because a failed restore with `--nodes` leaves them
+    behind.
+    """
     for name in sorted(set(disk.list_dir(path)) - _ALLOWED_NAMES) if disk.exists(path) else ():
         inner = f"{path}/{name}"
         if name.startswith("node-") and disk.is_dir(inner) and disk.list_dir(inner) == ["data"]:
@@ -163,20 +181,27 @@ def need_empty(disk: Disk, path: str) -> None:
 
 
 def _derived_id(text: str) -> bytes:
-    """An id that is the same on every node."""
+    """Derive a uuid from `text`, so that every node computes the same one."""
     tries = count()
     return new_id(lambda size: hashlib.sha256(f"{next(tries)} {text}".encode()).digest()[:size])
 
 
 def _directory_id(identity: str, node_id: int, index: int = 0) -> bytes:
-    """The metadata names each broker's first directory. The broker then reports its other ones."""
+    """The id of a node's log directory number `index`.
+
+    The initial metadata assigns all replicas to directory 0. A broker reports the replicas in its
+    other directories after it starts.
+    """
     return _derived_id(f"{identity} directory {node_id} {index}")
 
 
 def _topics(
     repository: Repository, manifest: Manifest, plan: NodePlan, identity: str
 ) -> Iterator[_Topic]:
-    """The topics of the new cluster. Replicas go round the brokers."""
+    """Yield the topics of the new cluster, including the internal ones.
+
+    Replicas are assigned to the brokers round-robin.
+    """
     turns, brokers = count(), plan.brokers
 
     def replicas(factor: int) -> list[int]:
@@ -228,7 +253,7 @@ def _topics(
 
 
 def _shape(plan: NodePlan, topic: str) -> tuple[int, int]:
-    """The partitions and the replication factor of a coordinator's topic."""
+    """The number of partitions and the replication factor of a coordinator's topic."""
     partitions, factor = map(plan.config.get_int, SHAPES[topic])
     return partitions, min(factor, len(plan.brokers))
 
@@ -243,7 +268,7 @@ def _commit_chunks(records: Sequence[NewRecord]) -> Iterator[Chunk]:
 def _first_records(
     manifest: Manifest, plan: NodePlan, topics: Sequence[_Topic], identity: str, now_ms: int
 ) -> list[Message]:
-    """The metadata that the new cluster's first controller appends."""
+    """The metadata records that the new cluster's first controller appends."""
     records = [*bootstrap_records(), *plan.records]
     directories = {broker: _directory_id(identity, broker) for broker in plan.brokers}
     for topic in topics:
@@ -266,8 +291,9 @@ def _first_records(
     for quota in manifest.quotas:
         entity = [EntityData(*pair) for pair in quota.entity.items()]
         records += (ClientQuotaRecord(entity, *pair) for pair in quota.values.items())
-    # The source went on giving out producer ids, and this backup may be restored again. Skipping by
-    # the time keeps all those clusters apart, at up to a million ids a second.
+    # Skip far ahead in the producer ids. The original cluster kept giving out ids after the backup,
+    # and the backup may be restored more than once. Skipping by the current time keeps the ids of
+    # all these clusters apart, if each uses at most a million a second.
     seen = max((p.max_producer_id for t in manifest.topics for p in t.partitions), default=-1)
     records.append(ProducerIdsRecord(-1, -1, seen + 1 + (now_ms << 10)))
     if len(encode_bootstrap(records, 0)) + RECORD_OVERHEAD * len(records) > BATCH_LIMIT:
@@ -302,7 +328,7 @@ def _write_replicas(
 
 
 def _read_ahead(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
-    """The chunks. A thread reads and verifies the next one while the caller writes."""
+    """Yield the chunks, while a thread already reads and verifies the next one."""
     rest = iter(chunks)
     pool = ThreadPoolExecutor(1)
     try:
@@ -311,7 +337,7 @@ def _read_ahead(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
             coming = pool.submit(next, rest, None)
             yield chunk
     finally:
-        pool.shutdown(wait=False)  # the thread may be waiting for the store
+        pool.shutdown(wait=False)  # don't wait: the thread may be stuck waiting for the store
 
 
 def _write_log(
@@ -321,7 +347,10 @@ def _write_log(
     segment_bytes: int,
     progress: Callable[[int], None],
 ) -> int:
-    """Write the `.log` files and return the log's end. The node builds the indexes as it starts."""
+    """Write a partition's `.log` files, and return its log end offset.
+
+    The node builds the indexes when it starts.
+    """
     sizes: dict[int, int] = {}
     base = end = partition.start
 
@@ -334,7 +363,7 @@ def _write_log(
         elif sizes[base] + len(chunk.data) > segment_bytes:
             base = chunk.base_offset
         if chunk.next_offset - base > _MAX_SPAN:
-            sizes.setdefault(base, 0)  # an empty first segment keeps the log start
+            sizes.setdefault(base, 0)  # an empty first segment preserves the log start offset
             base = chunk.base_offset
         with closing(disk.open(file_of(base), create=True)) as file:
             size = sizes.get(base, 0)
@@ -345,7 +374,8 @@ def _write_log(
     for base in sizes:
         with closing(disk.open(file_of(base), create=True)) as file:
             file.sync()
-    # The list of segments shows that gaps between them come from compaction, and are no damage.
+    # Write the list of segments. It shows the node that gaps between segments come from compaction,
+    # and not from lost files.
     listed = encode_manifest({base: Listed(size) for base, size in sizes.items()})
     replace_file(disk, f"{path}/{names.MANIFEST}", listed)
     return end

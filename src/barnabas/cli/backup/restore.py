@@ -1,4 +1,8 @@
-"""`barnabas backup restore`."""
+"""`barnabas backup restore`: builds a new cluster, or restores one topic into a running one.
+
+This module has the command and the restore into a running cluster. `new_cluster.py` has the other
+kind.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +51,7 @@ from barnabas.wire.partitions import TopicPartition
 
 
 class _Running(NamedTuple):
-    """The options that go with a running cluster."""
+    """The options that apply only to a restore into a running cluster."""
 
     new_name: str | None
     renumber: bool
@@ -70,50 +74,64 @@ class _Running(NamedTuple):
 @click.option(
     "--config",
     type=click.Path(exists=True, dir_okay=False),
-    help="Build the node of this server.properties.",
+    help="Build the node that this server.properties describes.",
 )
 @click.option(
     "--nodes", type=click.IntRange(1, 32), help="Build this many nodes in --data, for `cluster up`."
 )
 @click.option(
-    "--brokers", metavar="ID,...", help="All brokers of the new cluster. Default: this one."
+    "--brokers",
+    metavar="ID,...",
+    help="The ids of all brokers of the new cluster. Default: only this node.",
 )
 @click.option(
     "--restore-id",
     metavar="TEXT",
-    help="For several nodes: the same on each, and new for each restore. It makes the cluster id.",
+    help="Needed for several nodes. Use the same text on each node, and a new one for each "
+    "restore. The cluster id is derived from it.",
 )
 @click.option(
     "--add-scram",
     "scram",
     multiple=True,
     metavar="SCRAM-SHA-256=[name=NAME,password=PASSWORD]",
-    help="A first user of the new cluster. Repeatable.",
+    help="Create a SCRAM user in the new cluster. Repeatable.",
 )
-@key_option("The key of the backup's logins.")
+@key_option("The file with the key that decrypts the backup's logins.")
 @click.option("--without-secrets", is_flag=True, help="Leave out the backup's logins.")
 @click.option(
     "--secure/--no-secure",
     default=None,
-    help="Secure the node as `start --secure` does, or allow an open cluster. Default: as before.",
+    help="Secure the node as `start --secure` does, or allow an open cluster. Default: like "
+    "the original cluster.",
 )
 @click.option("--topic", "topics", multiple=True, help="Only this topic or pattern. Repeatable.")
-@click.option("--exclude", multiple=True, help="Not this topic or pattern. Repeatable.")
-@click.option("--as", "new_name", metavar="NAME", help="The topic's name in a running cluster.")
-@click.option("--renumber", is_flag=True, help="In a running cluster, count offsets from 0.")
+@click.option("--exclude", multiple=True, help="Leave out this topic or pattern. Repeatable.")
+@click.option(
+    "--as",
+    "new_name",
+    metavar="NAME",
+    help="In a running cluster, restore the topic under this name.",
+)
+@click.option(
+    "--renumber",
+    is_flag=True,
+    help="In a running cluster, give the records new offsets, starting at 0.",
+)
 @click.option(
     "--replication-factor",
     "factor",
     type=click.IntRange(1),
-    help="Default: as before, up to the number of brokers.",
+    help="The replication factor of the restored topics. Default: each topic's original one, "
+    "up to the number of brokers.",
 )
 @click.option(
     "--with-settings",
     is_flag=True,
     help="In a running cluster, also add all ACLs, quotas and configs that it lacks.",
 )
-@click.option("--skip-damaged", is_flag=True, help="Go past damaged objects, and report the gaps.")
-@click.option("--dry-run", is_flag=True, help="Only show what would come back.")
+@click.option("--skip-damaged", is_flag=True, help="Skip damaged objects, and report the gaps.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be restored.")
 @bootstrap_option
 def restore(
     location: str,
@@ -142,12 +160,12 @@ def restore(
 ) -> None:
     """Build a node from a backup, or restore one topic into a running cluster.
 
-    With --data or --config it fills a node's empty directories. For a cluster, run it on every node
-    with the same --backup, --brokers and --restore-id. Without --data and --config it creates one
-    --topic in the cluster at -b.
+    With --data or --config, the command fills a node's empty directories. For a cluster, run it on
+    every node with the same --backup, --brokers and --restore-id. Without --data and --config, it
+    creates the topic given by --topic in the cluster at -b.
 
     Records keep their offsets and timestamps. Retention and tiered storage are off for restored
-    topics until `barnabas backup finish`, which is printed to stdout.
+    topics until you run `barnabas backup finish`. The exact command to run is printed to stdout.
     """
     new = NewCluster(data, config, nodes, brokers, restore_id, scram, secrets_key, without_secrets)
     running = _Running(new_name, renumber, with_settings, bootstrap)
@@ -180,7 +198,7 @@ def restore(
 
 
 def _gap_reporter(repository: Repository, manifest: Manifest) -> OnGap:
-    @cache  # a partition may be read several times
+    @cache  # report each gap once, although a partition may be read several times
     def report(name: TopicPartition, gap: Gap) -> None:
         repository.check_kept(manifest.number)
         offsets = f"{gap.base_offset} to {gap.next_offset - 1}"
@@ -272,11 +290,16 @@ async def _into_cluster(
 async def _record(
     cluster: Cluster, manifest: Manifest, plan: TopicPlan, topic_id: str, service: TopicService
 ) -> list[str]:
-    """Store the departure and the pause. Returns the words of the command that ends the pause."""
+    """Record the restore in the lineage topic, and return the command that turns retention back on.
+
+    Two things are stored. The departure says at which offsets the restored topic diverges from the
+    original (`wire/lineage.py`). The pause holds the retention and tiering configs that are turned
+    off for now (`backup/pauses.py`). The command is empty if no config was turned off.
+    """
     topic, pause = plan.topic, pause_of(plan.topic, topic_id)
     lineage = Lineage([*manifest.departures, topic.departure(topic_id, manifest.time_ms)])
     departures = lineage.ancestry(topic_id)
-    if plan.renumber:  # no offset keeps its meaning
+    if plan.renumber:  # no offset of the original topic refers to the same record
         departures[0] = replace(departures[0], points=())
     step = ["backup", "finish", f"--topic={plan.name}"]
     try:

@@ -1,4 +1,8 @@
-"""The configs of a backup as a restore sets them, with a warning for each that it cannot."""
+"""Decides which of a backup's configs a restore sets, and warns of each that it drops or changes.
+
+Retention and tiering are not set at first. They are kept in a `Pause` until
+`barnabas backup finish` applies them.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ _OF_A_MACHINE: Final = re.compile(r"listener|ssl\.|sasl\.|log\.dirs|throttled\.r
 
 
 def topic_configs(topic: TopicBackup, factor: int) -> dict[str, str]:
-    """The topic's configs during its pause."""
+    """The configs with which a restored topic is created: its own, without retention and tiering."""
     configs, held = {}, pause_of(topic, topic.id).configs
     for name, value in topic.configs.items():
         if name in held:
@@ -34,12 +38,13 @@ def topic_configs(topic: TopicBackup, factor: int) -> dict[str, str]:
             configs[name] = str(factor)
         else:
             configs[name] = value
-    # The new brokers' defaults must not delete or compact anything either.
+    # Set these explicitly, so that the new brokers' defaults cannot delete or compact records
+    # either.
     return {"cleanup.policy": "delete"} | NO_RETENTION | configs
 
 
 def pause_of(topic: TopicBackup, new_id: str) -> Pause:
-    """The retention and the tiering that a restore holds back."""
+    """The topic's retention and tiering configs, which a restore leaves off until `backup finish`."""
     held = dict(topic.retention)
     if topic.configs.get(TIERED, "").strip().lower() == "true":
         held |= {n: v for n, v in topic.configs.items() if n.startswith(_TIERING) and key_of(n)}
@@ -49,12 +54,13 @@ def pause_of(topic: TopicBackup, new_id: str) -> Pause:
 def config_records(
     manifest: Manifest, config: BrokerConfig, brokers: Collection[int]
 ) -> Iterator[ConfigRecord]:
-    """The configs of groups, brokers and metrics subscriptions in a new cluster."""
+    """Yield the records that restore the configs of groups, brokers and metrics subscriptions."""
     for kind, owner, values in manifest.configs:
         resource = ConfigResource(ResourceType(kind), owner)
         for name, value in values.items():
             if resource == ConfigResource(ResourceType.BROKER, "") and name == MIN_ISR:
-                # Every cluster stores this one, so it must not weaken the new configuration.
+                # Every cluster stores this default, even if nobody has set it. So the backup's
+                # value must not lower the one in the new configuration.
                 fitting = min(max(int(value), config.get_int(name)), len(brokers))
                 if fitting != int(value):
                     note(f"warning: {resource}: {name} changes from {value} to {fitting}")
@@ -69,6 +75,7 @@ def config_records(
 def _fits(
     resource: ConfigResource, name: str, value: str, config: BrokerConfig, brokers: Collection[int]
 ) -> bool:
+    """Whether a config from the backup is valid in the new cluster, and not tied to an old machine."""
     if resource.kind != ResourceType.BROKER:
         return resource.kind != ResourceType.GROUP or name in definitions.GROUP or name in own.GROUP
     return (

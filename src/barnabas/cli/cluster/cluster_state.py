@@ -1,4 +1,4 @@
-"""What `cluster describe` and `doctor` count: partitions in trouble, and how far the voters lag."""
+"""Reads a cluster's health for `cluster describe` and `doctor`: partitions, brokers and quorum."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from barnabas.client.errors import ClientError
 from barnabas.wire.errors import ErrorCode, KafkaError, UnsupportedVersion
 
 QUORUM_TIMEOUT_MS: Final = 5_000
-#: A voter that has not fetched for this long counts as unreachable: more than Kafka's fetch timeout.
+#: A voter that has not fetched for this long counts as unreachable. The value is longer than
+#: Kafka's fetch timeout.
 SILENT_MS: Final = 3_000
 
 
 class PartitionState(NamedTuple):
-    """Names of the partitions without a leader, and of those with a replica that is not in sync."""
+    """The number of partitions, and the names of those that are offline or under-replicated."""
 
     total: int
     offline: list[str]
@@ -27,7 +28,7 @@ class PartitionState(NamedTuple):
 
 
 def partition_state(topics: Iterable[TopicDescription]) -> PartitionState:
-    """Count partitions."""
+    """Count the topics' partitions, and find those without a leader or with a replica out of sync."""
     partitions = [(f"{t.name}-{p.partition}", p) for t in topics for p in t.partitions]
     return PartitionState(
         len(partitions),
@@ -37,7 +38,7 @@ def partition_state(topics: Iterable[TopicDescription]) -> PartitionState:
 
 
 def lag(quorum: QuorumDescription, replica: QuorumReplica) -> int:
-    """Metadata records that a replica lacks."""
+    """The number of metadata records by which a replica is behind the leader."""
     return max(0, quorum.replicas[0].end_offset - max(replica.end_offset, 0))
 
 
@@ -48,7 +49,7 @@ def is_silent(quorum: QuorumDescription, replica: QuorumReplica) -> bool:
 
 
 async def with_fenced(admin: Admin) -> ClusterDescription:
-    """The brokers, including fenced ones if the cluster can list them."""
+    """Describe the cluster, including its fenced brokers if it can list them."""
     try:
         return await admin.describe_cluster(include_fenced_brokers=True)
     except UnsupportedVersion:
@@ -56,7 +57,10 @@ async def with_fenced(admin: Admin) -> ClusterDescription:
 
 
 async def all_topics(admin: Admin) -> list[TopicDescription]:
-    """Every topic that may be described, but for those that are deleted meanwhile."""
+    """Describe all topics, including internal ones.
+
+    Topics that cannot be described, such as those deleted in the meantime, are left out.
+    """
     names = await admin.list_topics(list_internal=True)
     try:
         return list((await admin.describe_topics(names)).values())
@@ -65,7 +69,7 @@ async def all_topics(admin: Admin) -> list[TopicDescription]:
 
 
 async def required_quorum(admin: Admin) -> QuorumDescription:
-    """The quorum. Raises `Failure` if the cluster has none."""
+    """Describe the metadata quorum. Raises `Failure` if the cluster has none."""
     try:
         return await admin.describe_metadata_quorum()
     except UnsupportedVersion:
@@ -77,7 +81,11 @@ async def required_quorum(admin: Admin) -> QuorumDescription:
 
 
 async def quorum_or_reason(admin: Admin) -> QuorumDescription | str | None:
-    """The quorum; a sentence if no controller answers; None if it cannot or may not be asked for."""
+    """Describe the metadata quorum without failing.
+
+    Returns a sentence for the user if no controller responds. Returns None if the cluster does not
+    support the request, or the user is not authorised.
+    """
     try:
         return await admin.describe_metadata_quorum(timeout_ms=QUORUM_TIMEOUT_MS)
     except UnsupportedVersion:
@@ -89,6 +97,6 @@ async def quorum_or_reason(admin: Admin) -> QuorumDescription | str | None:
 
 
 def some(names: list[str]) -> str:
-    """The first few names."""
+    """Join the first five names with commas, and add an ellipsis if there are more."""
     shown = ", ".join(names[:5])
     return shown if len(names) <= 5 else f"{shown}, …"

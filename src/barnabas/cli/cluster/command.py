@@ -58,7 +58,7 @@ for each in (
 @bootstrap_option
 @output_option
 def describe(bootstrap: str, output: str) -> None:
-    """Print the cluster's id, brokers, partitions in trouble, quorum and features."""
+    """Print the cluster's id, brokers, unhealthy partitions, quorum and features."""
 
     async def work(admin: Admin) -> _Overview:
         described = await admin.describe_features()
@@ -156,7 +156,7 @@ def _plain(found: _Overview) -> dict[str, object]:
 @bootstrap_option
 @output_option
 def quorum(bootstrap: str, output: str) -> None:
-    """Show the metadata quorum: leader, epoch, high watermark, and how far each replica is."""
+    """Show the metadata quorum: its leader, epoch and high watermark, and each replica's lag."""
     found = with_admin(bootstrap, required_quorum)
     if output != "table":
         emit(_plain_quorum(found), output)
@@ -195,7 +195,7 @@ def _directory(replica: QuorumReplica) -> str | None:
 
 
 def _ago(time_ms: int, now_ms: int) -> str:
-    """The age of a timestamp by the leader's clock at the time of its response."""
+    """Format the age of a timestamp. Both arguments are times by the quorum leader's clock."""
     return "never" if time_ms < 0 else f"{max(now_ms - time_ms, 0)} ms ago"
 
 

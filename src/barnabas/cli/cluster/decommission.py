@@ -1,7 +1,11 @@
-"""`barnabas cluster decommission` and `unregister`: a node leaves its cluster for good.
+"""`barnabas cluster decommission` and `unregister`: remove a node from its cluster permanently.
 
-Each step of a decommission looks at the cluster to see what is left to do, and keeps no state of its
-own. That is why it can be interrupted and run again.
+A decommission first cordons the broker: it sets `cordoned.log.dirs`, so that the broker gets no new
+replicas. It then moves the broker's replicas away, removes the node from the voters, and
+unregisters it.
+
+Each step reads the cluster to see what is left to do, and keeps no state of its own. That is why a
+decommission can be interrupted and run again.
 """
 
 from __future__ import annotations
@@ -63,17 +67,20 @@ CORDONED: Final = "cordoned.log.dirs"
 @throttle_option
 @max_moves_option
 @click.option(
-    "--cancel", is_flag=True, help="Undo its moves in progress, and let it take replicas again."
+    "--cancel",
+    is_flag=True,
+    help="Cancel the moves off this node that are in progress, and let it take new replicas again.",
 )
 @bootstrap_option
 def decommission(
     node: int, throttle: int | None, max_moves: int, cancel: bool, bootstrap: str
 ) -> None:
-    """Take a node out of the cluster for good, whether it runs or is gone.
+    """Remove a node from the cluster permanently, whether it is running or not.
 
-    It keeps new replicas off the node, moves its replicas to other brokers, takes it out of the
-    voters and unregisters it. If the cluster cannot do without the node, nothing is changed.
-    Partitions stay available. After Ctrl-C, run it again to go on.
+    The command stops new replicas from being placed on the node, moves its replicas to other
+    brokers, removes it from the voters and unregisters it. If the cluster cannot do without the
+    node, nothing is changed. Partitions stay available. After Ctrl-C, run the command again to
+    continue.
     """
 
     async def work(cluster: Cluster) -> None:
@@ -127,10 +134,14 @@ class _Decommission:
         note(f"broker {node}: takes new replicas again")
 
     async def _voter(self) -> QuorumReplica | None:
-        """The node as a voter, if it is one. Raises `Failure` if the quorum cannot let it go."""
+        """The node's entry in the quorum, or None if it is not a voter.
+
+        Raises `Failure` if the quorum is static, or would have no running majority without the
+        node.
+        """
         try:
             quorum = await self._admin.describe_metadata_quorum()
-        except UnsupportedVersion:  # ZooKeeper
+        except UnsupportedVersion:  # a cluster on ZooKeeper has no quorum
             return None
         voter = find_voter(quorum, self._node)
         if voter is None:
@@ -148,13 +159,14 @@ class _Decommission:
         return voter
 
     async def _cordon(self, operation: AlterOp) -> str:
-        """Set or delete the cordon. Returns why that is not possible, or nothing."""
+        """Set or delete the broker's cordon. Returns "", or the reason why the cluster refused."""
         cluster, node = self._cluster, self._node
         change = AlterableConfig(CORDONED, operation, "*" if operation is AlterOp.SET else None)
         resource = AlterConfigsResource(ResourceType.BROKER, str(node), [change])
 
         async def attempt() -> None:
-            # A broker checks its own configs. Another one stands in only while it is down.
+            # Send the request to the broker itself, because it validates its own configs. Use
+            # another broker only if it is down.
             await cluster.refresh()
             response = await cluster.ask(
                 IncrementalAlterConfigsRequest([resource]),
@@ -167,15 +179,20 @@ class _Decommission:
         try:
             await cluster.retrying(attempt)
         except KafkaError as error:
-            # Features older than Kafka 4.3, or Apache Kafka with a broker that is down.
+            # These errors mean that cordoning is not available. Either the feature levels are older
+            # than Kafka 4.3, or the cluster is Apache Kafka and the broker is down.
             if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
                 raise
             return str(error)
-        await cluster.ports.clock.sleep(POLL_MS)  # brokers get the change after the controller
+        # Give the brokers time to receive the change from the controller.
+        await cluster.ports.clock.sleep(POLL_MS)
         return ""
 
     async def _drain(self, throttle: int | None, max_moves: int) -> None:
-        """Until the broker holds nothing: a topic may be created before the cordon takes effect."""
+        """Move replicas off the broker until it holds none.
+
+        One pass may not be enough, because a topic can be created before the cordon takes effect.
+        """
         admin, clock = self._admin, self._cluster.ports.clock
         while held := await _held(admin, self._node):
             changes, begun = await self._plan(held)
@@ -192,7 +209,10 @@ class _Decommission:
     async def _plan(
         self, held: dict[TopicPartition, PartitionDescription]
     ) -> tuple[Assignment, set[TopicPartition]]:
-        """The new replicas of the partitions in `held`, and which of them are on their way already."""
+        """Plan new replicas for the partitions in `held`, which have a replica on this broker.
+
+        Returns the new assignment, and the partitions that are already moving off the broker.
+        """
         admin, node = self._admin, self._node
         if leaderless := [f"{t}-{n}" for (t, n), each in held.items() if each.leader < 0]:
             raise Failure(
@@ -206,7 +226,8 @@ class _Decommission:
         moves = await admin.list_partition_reassignments()
         for key, each in moves.items():
             current[key] = tuple(b for b in each.replicas if b not in each.removing_replicas)
-        # A move to a broker that has gone down since would never end, so it gets another target.
+        # A move to a broker that has since gone down would never finish. Treat that replica as
+        # still being on this node, so that the plan gives it another target.
         stuck = {b for each in moves.values() for b in each.adding_replicas} - running
         for key in held.keys() & moves.keys():
             lost = stuck.intersection(moves[key].adding_replicas)
@@ -241,7 +262,7 @@ async def _held(admin: Admin, node: int) -> dict[TopicPartition, PartitionDescri
 
 
 async def _force_unregister(cluster: Cluster, broker: int) -> None:
-    """Without the controller's checks. Raises `KafkaError`, `ClientError`."""
+    """Unregister a broker, skipping the controller's checks. Raises `KafkaError` or `ClientError`."""
     request = UnregisterBrokerRequest(broker)
     put_tag(request, FORCE, b"")
 
@@ -254,17 +275,19 @@ async def _force_unregister(cluster: Cluster, broker: int) -> None:
 
 @click.command("unregister", epilog=examples("barnabas cluster unregister 3"))
 @click.argument("broker", type=NODE_ID)
-@click.option("--force", is_flag=True, help="Even if it runs or holds replicas.")
+@click.option(
+    "--force", is_flag=True, help="Unregister the broker even if it is running or holds replicas."
+)
 @bootstrap_option
 def unregister(broker: int, force: bool, bootstrap: str) -> None:
-    """Forget a broker that is stopped and holds no replicas.
+    """Unregister a broker that is stopped and holds no replicas.
 
-    `barnabas cluster decommission` does all the steps. A running broker that is unregistered by force
-    serves nothing until its next start, which registers it again.
+    To move its replicas away first, use `barnabas cluster decommission`. A running broker that is
+    unregistered with --force serves nothing until its next start, which registers it again.
     """
 
     async def checked(admin: Admin) -> None:
-        # Apache Kafka's controller does not check.
+        # Check here, because Apache Kafka's controller would unregister the broker regardless.
         registered, held = await _registration(admin, broker), await _held(admin, broker)
         reasons = ["is running"] if registered and not registered.fenced else []
         reasons += [f"holds {counted(len(held), 'replica')}"] if held else []

@@ -26,21 +26,27 @@ MAX_LEVEL = 32_767
 
 
 def update_options(command: Command) -> Command:
-    """What every change of levels takes."""
+    """Add the options of every command that changes levels: --dry-run and the connection options."""
     command = click.option("--dry-run", is_flag=True, help="Check, but change nothing.")(command)
     return bootstrap_option(command)
 
 
 def level_options(command: Command) -> Command:
-    """What sets levels: pairs, or all levels of a release."""
+    """Add the two ways to name levels: FEATURE=LEVEL arguments, and --release-version."""
     command = click.option(
-        "--release-version", "release", metavar="RELEASE", help="All levels of a release: 4.4."
+        "--release-version",
+        "release",
+        metavar="RELEASE",
+        help="Use all the levels of this Kafka release, such as 4.4.",
     )(command)
     return click.argument("pairs", nargs=-1, metavar="[FEATURE=LEVEL]...")(command)
 
 
 _unsafe = click.option(
-    "--unsafe", is_flag=True, help="Even where metadata could be lost, as far as nodes allow."
+    "--unsafe",
+    is_flag=True,
+    help="Request the downgrade even if metadata could be lost. The controller may still "
+    "refuse it.",
 )
 
 
@@ -64,7 +70,7 @@ def _levels(pairs: tuple[str, ...], release: str | None, *, up: bool) -> dict[st
             raise Failure("A feature is named twice.", Exit.USAGE)
         return {name: _level(name, text) for name, text in names.items()}
     levels = levels_at(_level(METADATA_VERSION, release))
-    # An upgrade does not turn anything off.
+    # Level 0 means off. An upgrade leaves such features out, so that it turns nothing off.
     return {name: level for name, level in levels.items() if level > 0 or not up}
 
 
@@ -84,7 +90,7 @@ def _shown(name: str, level: int) -> str:
 def command() -> None:
     """Show and change the feature levels that a cluster has finalised.
 
-    A level that is finalised may be used by every node, and keeps nodes out that do not know it.
+    Every node may use a finalised level. A node that does not support it cannot join the cluster.
     """
 
 
@@ -95,7 +101,7 @@ def command() -> None:
 @bootstrap_option
 @output_option
 def list_(bootstrap: str, output: str) -> None:
-    """Show the levels that are supported and finalised, and what the finalised ones need."""
+    """Show each feature's supported and finalised levels, and what its highest level needs."""
     described = with_admin(bootstrap, Admin.describe_features)
     found, epoch = list(described.features.values()), described.epoch
     if output != "table":
@@ -143,7 +149,10 @@ def _plain(feature: Feature) -> dict[str, object]:
 @level_options
 @update_options
 def upgrade(pairs: tuple[str, ...], release: str | None, dry_run: bool, bootstrap: str) -> None:
-    """Raise levels: all of them, or none. A release's levels leave kraft.version alone."""
+    """Raise feature levels.
+
+    Either all the changes are applied, or none. --release-version does not change kraft.version.
+    """
     _update(_levels(pairs, release, up=True), UpgradeType.UPGRADE, dry_run, bootstrap)
 
 
@@ -159,7 +168,11 @@ def upgrade(pairs: tuple[str, ...], release: str | None, dry_run: bool, bootstra
 def downgrade(
     pairs: tuple[str, ...], release: str | None, unsafe: bool, dry_run: bool, bootstrap: str
 ) -> None:
-    """Lower levels: all of them, or none. metadata.version goes down only where nothing is lost."""
+    """Lower feature levels.
+
+    Either all the changes are applied, or none. metadata.version is lowered only if no metadata
+    would be lost.
+    """
     kind = UpgradeType.UNSAFE_DOWNGRADE if unsafe else UpgradeType.SAFE_DOWNGRADE
     _update(_levels(pairs, release, up=False), kind, dry_run, bootstrap)
 
@@ -180,7 +193,7 @@ def disable(features: tuple[str, ...], unsafe: bool, dry_run: bool, bootstrap: s
 @click.argument("name", default=release_name(MV_LATEST))
 @output_option
 def release(name: str, output: str) -> None:
-    """Show the levels that come with a release of Kafka; asks no cluster."""
+    """Show the feature levels of a Kafka release. This needs no cluster."""
     levels = levels_at(_level(METADATA_VERSION, name))
     if output != "table":
         emit(levels, output)

@@ -26,28 +26,31 @@ throttle_option = click.option(
     "--throttle",
     type=click.IntRange(1),
     metavar="BYTES",
-    help="Bytes a second that each broker may send, and receive, for the moves.",
+    help="Limit the bytes a second that each broker sends, and that it receives, for the moves.",
 )
 max_moves_option = click.option(
     "--max-moves",
     type=click.IntRange(1, 5_000),
     default=100,
     show_default=True,
-    help="Partitions that move at the same time.",
+    help="The most partitions that may move at the same time.",
 )
 
 
 class Disks(NamedTuple):
-    """The log directories of the running brokers."""
+    """A summary of the running brokers' log directories."""
 
     sizes: dict[TopicPartition, int]
-    """Bytes of each partition's largest replica."""
+    """The size in bytes of each partition's largest replica."""
     cordoned: set[int]
-    """Brokers without a directory that takes new replicas."""
+    """The brokers whose directories are all cordoned or failed, and so take no new replicas."""
 
 
 async def look_at_disks(admin: Admin, *, required: bool) -> Disks:
-    """Raises `AdminError` if an answer is `required` and a broker gives none."""
+    """Describe the log directories of all running brokers.
+
+    If a broker does not respond, it is left out. With `required`, `AdminError` is raised instead.
+    """
     try:
         described = await admin.describe_log_dirs(timeout_ms=DISKS_TIMEOUT_MS)
     except AdminError as error:
@@ -65,7 +68,7 @@ async def look_at_disks(admin: Admin, *, required: bool) -> Disks:
 
 
 def joined(brokers: Iterable[int]) -> str:
-    """Ids as "1,2,3"."""
+    """Format broker ids as "1,2,3"."""
     return ",".join(map(str, brokers))
 
 
@@ -76,7 +79,11 @@ async def move(
     max_moves: int,
     begun: Collection[TopicPartition],
 ) -> None:
-    """Keep up to `max_moves` reassignments going until these and those `begun` are over."""
+    """Carry out the reassignments in `changes`, at most `max_moves` at a time, and wait for them.
+
+    `begun` names partitions that are already moving. They count towards the limit, and are waited
+    for too.
+    """
     waiting, moving = list(changes), set(begun)
     total, progress_ms = len(waiting) + len(moving), clock.monotonic_ms()
     with ProgressBar("Moving", total, clock.monotonic_ms, as_bytes=False, hidden=False) as bar:
@@ -94,14 +101,14 @@ async def move(
                 progress_ms = clock.monotonic_ms()
                 await _explain_wait(admin, left)
             moving = left
-            if (
-                moving or not waiting
-            ):  # at the end, too: brokers get the change after the controller
+            if moving or not waiting:
+                # Sleep after the last move too, so that the brokers receive the change from the
+                # controller.
                 await clock.sleep(POLL_MS)
 
 
 async def cancel_moves(admin: Admin, chosen: Iterable[TopicPartition]) -> None:
-    """Undo moves, unless they have ended meanwhile."""
+    """Cancel the reassignments of these partitions, ignoring any that have already finished."""
     try:
         await admin.alter_partition_reassignments(dict.fromkeys(chosen))
     except AdminError as error:
@@ -123,7 +130,10 @@ async def _explain_wait(admin: Admin, moving: Collection[TopicPartition]) -> Non
 
 
 async def set_throttles(admin: Admin, current: Assignment, changes: Assignment, rate: int) -> None:
-    """As Kafka's tool does: the old replicas as senders, the new ones as receivers."""
+    """Limit the replication traffic of the moves to `rate` bytes a second on each broker.
+
+    As in Kafka's tool, the old replicas are throttled as leaders and the new ones as followers.
+    """
     replicas: dict[str, tuple[list[str], list[str]]] = {}
     for (topic, index), target in changes.items():
         old = current[topic, index]
@@ -146,13 +156,16 @@ async def set_throttles(admin: Admin, current: Assignment, changes: Assignment, 
 
 
 def _listed(replicas: Sequence[str]) -> str:
-    """A list too long for a config value becomes all replicas; those in sync are never throttled."""
+    """Format replicas as a config value, or return "*" (all replicas) if the list is too long.
+
+    "*" is safe, because replicas that are in sync are never throttled.
+    """
     text = ",".join(replicas)
     return text if len(text) < 32_000 else "*"
 
 
 async def remove_throttles(admin: Admin, topics: Iterable[str]) -> None:
-    """Those of the topics, and the brokers' rates unless other moves go on."""
+    """Remove the topics' throttles. Also remove the brokers' rates, unless other moves are running."""
     existing = await admin.list_topics(list_internal=True)
     changes = {
         ConfigResource(ResourceType.TOPIC, topic): [

@@ -39,7 +39,7 @@ ELECTIONS_AT_ONCE = 1_000
 
 
 class Wanted(NamedTuple):
-    """What the command line asks for."""
+    """The options of `cluster rebalance` that determine the plan."""
 
     topics: Sequence[str]
     drain: Collection[int]
@@ -48,18 +48,18 @@ class Wanted(NamedTuple):
 
 
 class RebalancePlan(NamedTuple):
-    """The partitions as they are, and the replicas that each is to have."""
+    """The current state of the partitions, and the target replicas of each."""
 
     brokers: Sequence[int]
-    """Those that are running."""
+    """The ids of the running brokers."""
     partitions: Mapping[TopicPartition, PartitionDescription]
     targets: Assignment
     sizes: Mapping[TopicPartition, int] | None
-    """Of the partitions, if bytes are evened out."""
+    """The size of each partition with `--by bytes`, otherwise None."""
 
     @property
     def current(self) -> Assignment:
-        """The replicas as they are."""
+        """The current replicas of each partition."""
         return {key: each.replicas for key, each in self.partitions.items()}
 
     @property
@@ -109,9 +109,9 @@ class RebalancePlan(NamedTuple):
     type=click.Choice(["partitions", "bytes"]),
     default="partitions",
     show_default=True,
-    help="What each broker gets an equal share of.",
+    help="Whether to even out the number of partitions or their size.",
 )
-@click.option("--execute", is_flag=True, help="Carry out the plan and wait for its end.")
+@click.option("--execute", is_flag=True, help="Carry out the plan, and wait until it is done.")
 @throttle_option
 @max_moves_option
 @click.option("--cancel", is_flag=True, help="Undo the moves in progress and remove throttles.")
@@ -131,9 +131,9 @@ def rebalance(
 ) -> None:
     """Even out replicas and leaders over the brokers.
 
-    It also empties a broker (--drain) and changes a replication factor. Without --execute it only
-    shows the plan. Partitions stay available while they move. After Ctrl-C the moves that have begun
-    go on; run it again for the rest, or undo them with --cancel.
+    The command can also empty a broker (--drain) and change a replication factor. Without --execute
+    it only shows the plan. Partitions stay available while they move. After Ctrl-C, the moves that
+    have begun continue. Run the command again for the rest, or undo them with --cancel.
     """
     if cancel:
         if execute or drain or factor or throttle:
@@ -210,7 +210,7 @@ async def _plan(admin: Admin, wanted: Wanted) -> RebalancePlan:
 def _show(found: RebalancePlan, output: str) -> None:
     changes = found.changes
     if output != "table":
-        # The file that kafka-reassign-partitions takes.
+        # This is the format of the file that kafka-reassign-partitions reads.
         moves = [{"topic": t, "partition": p, "replicas": r} for (t, p), r in changes.items()]
         emit({"version": 1, "partitions": moves}, output)
         return
@@ -269,7 +269,11 @@ async def _cancel(admin: Admin, topics: Sequence[str]) -> int:
 async def _elect(
     admin: Admin, kind: ElectionType, partitions: Sequence[TopicPartition]
 ) -> tuple[list[TopicPartition], dict[TopicPartition, Exception]]:
-    """Those that got a new leader, and why others that need one did not."""
+    """Elect leaders for the partitions.
+
+    Returns the partitions that got a new leader, and the error of each that needed one but did not
+    get it.
+    """
     elected: list[TopicPartition] = []
     failures: dict[TopicPartition, Exception] = {}
     for start in range(0, len(partitions), ELECTIONS_AT_ONCE):
@@ -295,19 +299,26 @@ async def _elect(
     ),
 )
 @click.option("--topic", "topics", multiple=True, help="Only this topic. Repeatable.")
-@click.option("--partition", "numbers", type=click.IntRange(0), multiple=True, help="Repeatable.")
+@click.option(
+    "--partition",
+    "numbers",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Only this partition of each --topic. Repeatable.",
+)
 @click.option(
     "--unclean",
     is_flag=True,
-    help="Give leaderless partitions any running replica as leader. Events that it lacks are lost.",
+    help="For partitions without a leader, elect any running replica. Records that it lacks "
+    "are lost.",
 )
 @bootstrap_option
 def elect_leaders(
     topics: tuple[str, ...], numbers: tuple[int, ...], unclean: bool, bootstrap: str
 ) -> None:
-    """Hand partitions back to their preferred leaders now, as after a restart.
+    """Move partitions back to their preferred leaders now, for example after a restart.
 
-    The controller does that every five minutes by itself.
+    The controller also does this by itself, every five minutes.
     """
     if (unclean or numbers) and not topics:
         raise Failure("--unclean and --partition need --topic.", Exit.USAGE)

@@ -1,7 +1,12 @@
 """Plans which replicas move where, so that brokers hold and lead equal shares. Pure.
 
-Replicas stay where they are unless that is uneven. A move never makes a partition span fewer racks.
-A share is a number of replicas, or of bytes if the partitions' sizes are given.
+A share is a number of replicas, or a number of bytes if the partitions' sizes are given. The plan
+has three steps:
+
+1. Give each partition the wanted number of replicas on the brokers that remain.
+2. Move replicas from fuller brokers to emptier ones. A replica moves only if that makes the shares
+   more even, and a move never makes a partition span fewer racks.
+3. Reorder each partition's replicas to even out the preferred leaders. This copies no data.
 """
 
 from __future__ import annotations
@@ -16,9 +21,9 @@ from barnabas.wire.partitions import TopicPartition
 
 Assignment: TypeAlias = Mapping[TopicPartition, Sequence[int]]
 
-#: Partitions among which the best one for a change of leader is chosen.
+#: How many partitions are compared when choosing one whose preferred leader should change.
 CANDIDATES = 64
-#: Two brokers count as even if their bytes differ by no more than this part of the fuller one's.
+#: Two brokers count as even if their bytes differ by at most this fraction of the fuller broker's.
 TOLERANCE = 0.05
 
 
@@ -31,13 +36,19 @@ def plan(
     sizes: Mapping[TopicPartition, int] | None = None,
     even_out: bool = True,
 ) -> dict[TopicPartition, list[int]]:
-    """The replicas of every partition afterwards, the preferred leader first.
+    """Return the target replicas of every partition, with the preferred leader first.
 
-    `racks` has the brokers that are to hold replicas; those of any other broker move away. `factor`
-    is the replication factor of all partitions; None keeps each one's. `closed` brokers may keep
-    their replicas but get no new ones. With `sizes`, bytes are evened out instead of counts. Without
-    `even_out`, only what must move does. Raises ValueError with a sentence when there are too few
-    brokers.
+    Args:
+        current: The current replicas of each partition.
+        racks: The rack of each broker that should hold replicas. Replicas on any other broker are
+            moved away.
+        factor: The replication factor for all partitions. None keeps each partition's own.
+        closed: Brokers that may keep their replicas, but get no new ones.
+        sizes: The partitions' sizes. If given, bytes are evened out instead of replica counts.
+        even_out: If False, only the replicas that have to move are moved.
+
+    Raises:
+        ValueError: There are too few brokers. The message is written for the user.
     """
     planner = _Planner(current, racks, closed, sizes)
     for key in sorted(current, key=lambda key: (-(sizes or {}).get(key, 0), key)):
@@ -55,6 +66,8 @@ def plan(
 
 
 class _Planner:
+    """The assignment that is being planned, with each broker's load kept up to date."""
+
     def __init__(
         self,
         current: Assignment,
@@ -68,9 +81,10 @@ class _Planner:
         self._sizes = sizes or {}
         self._load = dict.fromkeys(sorted(racks), 0)
         self._bytes = dict.fromkeys(sorted(racks), 0)
-        #: By broker: the partitions that are not empty, as (size, partition), sorted.
+        #: For each broker, a sorted list of (size, partition) for its partitions that are not
+        #: empty.
         self._by_size: dict[int, list[tuple[int, TopicPartition]]] = {b: [] for b in racks}
-        #: By topic and broker: the partitions that it holds.
+        #: For each topic and broker, the topic's partitions that the broker holds.
         self._held: dict[str, dict[int, OrderedDict[TopicPartition, None]]] = defaultdict(
             lambda: {broker: OrderedDict() for broker in self._load}
         )
@@ -117,14 +131,17 @@ class _Planner:
             self._add(key, min(free, key=burden), wanted)
 
     def even_out_bytes(self) -> None:
-        """Every step lowers the sum of the squares of the brokers' bytes, so it ends."""
+        """Move and swap replicas until no step makes the brokers' bytes more even.
+
+        The loop terminates, because every step lowers the sum of the squares of the brokers' bytes.
+        """
         while any(self._shift(*pair) for pair in self._uneven()) or any(
             self._swap(*pair) for pair in self._uneven()
         ):
             pass
 
     def _uneven(self) -> Iterator[tuple[int, int, int]]:
-        """A fuller broker, an emptier one, and the difference of their bytes."""
+        """Yield (fuller broker, emptier broker, difference in bytes) for each pair that is uneven."""
         order = sorted(self._bytes, key=self._bytes.__getitem__)
         for source in reversed(order):
             for target in order:
@@ -133,7 +150,11 @@ class _Planner:
                     yield source, target, gap
 
     def _nearest(self, source: int, target: int, low: int, gap: int) -> TopicPartition | None:
-        """A partition that may move, with a size between `low` and `low + gap`, near the middle."""
+        """Find a partition that may move from `source` to `target`, or return None.
+
+        Its size must lie between `low` and `low + gap`. The one closest to the middle of that range
+        is chosen, because it evens out the two brokers best.
+        """
         held = self._by_size[source]
         first, middle, end = (bisect_left(held, (low + n,)) for n in (1, gap // 2 + 1, gap))
         found = held[:0]
@@ -150,7 +171,10 @@ class _Planner:
         return key is not None
 
     def _swap(self, source: int, target: int, gap: int) -> bool:
-        """Exchange a large partition for a smaller one, where no single move helps."""
+        """Try to exchange a large partition on `source` for a smaller one on `target`.
+
+        This is done when no single move helps.
+        """
         for size, small in self._by_size[target]:
             if self._may_move(small, target, source):
                 large = self._nearest(source, target, size, gap)
@@ -161,7 +185,10 @@ class _Planner:
         return False
 
     def even_out_replicas(self) -> None:
-        """Within each topic, then over all topics; every move lowers a sum of squares, so it ends."""
+        """Even out the replica counts within each topic, and then over all topics.
+
+        The loop terminates, because every move lowers a sum of the squares of the counts.
+        """
         moved = True
         while moved:
             moved = False
@@ -189,7 +216,11 @@ class _Planner:
     def _movable(
         self, held: OrderedDict[TopicPartition, None], source: int, target: int
     ) -> TopicPartition | None:
-        """Partitions that cannot move go to the end, so that the next search does not repeat them."""
+        """Find a partition in `held` that may move from `source` to `target`, or return None.
+
+        Partitions that cannot move are put at the end, so that the next search does not try them
+        first.
+        """
         for _ in range(len(held)):
             key = next(iter(held))
             if self._may_move(key, source, target):
@@ -205,10 +236,15 @@ class _Planner:
 
 
 def _even_out_leaders(replicas: dict[TopicPartition, list[int]], brokers: Collection[int]) -> None:
-    """Reorder replicas until no chain of changes leads from a broker to one with two leaders less."""
+    """Reorder each partition's replicas so that the brokers are preferred leaders equally often.
+
+    A broker can pass a leadership only to a follower of that partition. So this searches for a
+    chain of such handovers from one broker to another that leads at least two partitions fewer. It
+    repeats until there is no such chain.
+    """
     leads = Counter(each[0] for each in replicas.values())
     by_topic = Counter((key[0], each[0]) for key, each in replicas.items())
-    #: By leader and follower: the partitions.
+    #: For each (leader, follower) pair, the partitions that the leader could hand to the follower.
     edges: dict[tuple[int, int], dict[TopicPartition, None]] = defaultdict(dict)
     for key, each in replicas.items():
         for follower in each[1:]:

@@ -1,8 +1,11 @@
-"""Compares the replicas of one partition, batch by batch in the order of offsets. Pure.
+"""Compares the replicas of one partition, batch by batch in offset order. Pure.
 
-Without compaction, replicas hold the same bytes from their log starts on. Each replica compacts by
-itself, so in a compacted topic only this must hold: records at one offset are equal, and every key
-has the same last committed value on all replicas.
+Without compaction, the replicas must hold the same bytes from their log starts on.
+`ExactComparison` checks that.
+
+In a compacted topic the bytes may differ, because each replica compacts independently.
+`KeyComparison` checks two weaker rules. Records at the same offset must be equal, and every key
+must have the same last committed value on all replicas.
 """
 
 from __future__ import annotations
@@ -28,7 +31,10 @@ DIFFERENT: Final = "different"
 
 
 class ReplicaBatch(NamedTuple):
-    """A stored batch. `visible`: a read_committed consumer of this replica gets its records."""
+    """A batch as one replica stores it, with its first and last offsets.
+
+    `visible` is True if a read_committed consumer of this replica would get its records.
+    """
 
     first: int
     last: int
@@ -38,23 +44,23 @@ class ReplicaBatch(NamedTuple):
 
     @property
     def legacy(self) -> bool:
-        """Whether it is a message of Kafka before 0.11, whose header has only its last offset."""
+        """Whether this is a message from before Kafka 0.11. Its header has only its last offset."""
         return self.data[MAGIC_OFFSET] < MAGIC
 
     @property
     def sound(self) -> bool:
-        """Whether its checksum is right."""
+        """Whether the batch's checksum is valid."""
         return (message_crc_valid if self.legacy else crc_valid)(self.data, 0, len(self.data))
 
     def records(self) -> list[Record]:
-        """Raises `CorruptRecord`."""
+        """Decode the batch's records. Raises `CorruptRecord`."""
         if self.legacy:
             return unwrap(read_message(self.data), limit=MAX_INFLATED)
         return read_records(self.data, limit=MAX_INFLATED)
 
 
 class Difference(NamedTuple):
-    """What is wrong with the offsets `first` to `last` on `brokers`."""
+    """A finding: the offsets `first` to `last` are missing, damaged or different on `brokers`."""
 
     kind: str
     brokers: tuple[int, ...]
@@ -70,9 +76,10 @@ class Difference(NamedTuple):
 
 
 def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Iterator[ReplicaBatch]:
-    """The whole batches of a fetch response with these aborted (producer id, first offset).
+    """Split the records of a fetch response into batches, ignoring an incomplete last one.
 
-    Raises `CorruptRecord` where the framing is broken.
+    `aborted` has the response's aborted transactions, as (producer id, first offset). Raises
+    `CorruptRecord` if a batch's length or magic is invalid.
     """
     waiting = sorted(aborted, key=lambda each: -each[1])
     aborting: set[int] = set()
@@ -98,7 +105,10 @@ def split_batches(data: bytes, aborted: Iterable[tuple[int, int]] = ()) -> Itera
 
 
 class Differences:
-    """The first `MAX_DIFFERENCES` of a partition. Adjacent ones of the same kind are joined."""
+    """Collects the differences of one partition, up to `MAX_DIFFERENCES`.
+
+    Adjacent differences of the same kind are merged.
+    """
 
     def __init__(self) -> None:
         self.found: list[Difference] = []
@@ -106,7 +116,7 @@ class Differences:
     def add(
         self, kind: str, brokers: Iterable[int], first: int, last: int, detail: str = ""
     ) -> None:
-        """Note a difference; nothing if `brokers` is empty."""
+        """Record a difference. Does nothing if `brokers` is empty."""
         new = Difference(kind, tuple(sorted(brokers)), first, last, detail)
         for at, old in enumerate(self.found):
             if old[:2] == new[:2] and old.detail == detail and old.first <= first <= old.last + 1:
@@ -116,7 +126,7 @@ class Differences:
             self.found.append(new)
 
     def sound(self, copies: Mapping[int, ReplicaBatch]) -> dict[int, ReplicaBatch]:
-        """The copies whose checksum is right; the others are noted."""
+        """Return the copies of a batch whose checksum is valid, and record the others as damaged."""
         sound = {broker: batch for broker, batch in copies.items() if batch.sound}
         for broker in copies.keys() - sound.keys():
             batch = next(iter(sound.values()), copies[broker])
@@ -131,10 +141,10 @@ def dissenters(values: Mapping[int, object]) -> list[int]:
 
 
 class ExactComparison:
-    """For a topic without compaction.
+    """Compares the replicas of a partition without compaction, byte for byte.
 
-    `kept_since_ms`: retention cannot have deleted a batch that is newer, so a follower whose log
-    starts after it has lost it. None if retention may have deleted any batch.
+    `kept_since_ms` is the time after which retention cannot have deleted a batch. A follower whose
+    log starts after such a batch has lost it. It is None if retention may have deleted any batch.
     """
 
     def __init__(self, differences: Differences, leader: int, kept_since_ms: int | None) -> None:
@@ -145,7 +155,11 @@ class ExactComparison:
         self._cut_off: dict[int, tuple[int, int]] = {}
 
     def take(self, copies: Mapping[int, ReplicaBatch], starts: Mapping[int, int]) -> None:
-        """The next batch, from the replicas that have it. `starts` are all replicas' log starts."""
+        """Compare the copies of the next batch.
+
+        `copies` has the batch from each broker that holds it. `starts` has every replica's log
+        start offset.
+        """
         differences = self._differences
         sound = differences.sound(copies)
         batch = next(iter((sound or copies).values()))
@@ -162,7 +176,10 @@ class ExactComparison:
                 self._cut_off[broker] = self._cut_off.get(broker, batch)[0], batch.last
 
     def finish(self, end: int, starts: Mapping[int, int]) -> None:
-        """All batches below `end` were taken. `starts` must have been read after them."""
+        """Record the remaining differences, once `take` has seen all batches below `end`.
+
+        `starts` must have been read after those batches, because retention may have run meanwhile.
+        """
         self._gap(end, starts)
         for broker, (first, last) in self._cut_off.items():
             if last >= starts[self._leader]:
@@ -176,21 +193,22 @@ class ExactComparison:
 
 
 class KeyShard(NamedTuple):
-    """The keys whose hash leaves `remainder` when divided by `modulus`."""
+    """A subset of the keys: those whose hash leaves `remainder` when divided by `modulus`."""
 
     modulus: int = 1
     remainder: int = 0
 
     def halves(self) -> list[KeyShard]:
-        """The same keys as two shards."""
+        """Split this shard into two."""
         return [KeyShard(2 * self.modulus, self.remainder + n * self.modulus) for n in (0, 1)]
 
 
 class KeyComparison:
-    """One pass over a compacted topic.
+    """One pass over the replicas of a compacted partition.
 
-    A first pass (`watched` is None) finds `suspects`: hashes of the keys whose last record is not on
-    every replica. A later pass notes which record is the last of each watched key on each replica.
+    The first pass (`watched` is None) collects `suspects`: the hashes of the keys whose last record
+    is not on every replica. A later pass is given such hashes as `watched`. It tracks the last
+    record of each of those keys on each replica, and `disputed` reports the result.
     """
 
     def __init__(
@@ -203,7 +221,11 @@ class KeyComparison:
         self._last: dict[int, dict[int, int]] = {}
 
     def take(self, copies: Mapping[int, ReplicaBatch], starts: Mapping[int, int]) -> None:
-        """The next batch, from the replicas that have it. `starts` are all replicas' log starts."""
+        """Compare the copies of the next batch.
+
+        `copies` has the batch from each broker that holds it. `starts` has every replica's log
+        start offset.
+        """
         sound = self._differences.sound(copies)
         distinct = set(sound.values())
         everywhere = len(copies) == len(starts) and len(distinct) == 1
@@ -220,13 +242,15 @@ class KeyComparison:
             if len(distinct) > 1:
                 self._differences.add(DIFFERENT, dissenters(records), offset, offset)
             if offset >= start:
-                # A damaged copy is reported as such, and counts here as a copy of the others.
+                # A damaged copy has already been reported. Treat it as holding the record, so that
+                # it is not reported again as a different value.
                 record = next(iter(records.values()))
                 holders = [*records, *(copies.keys() - sound.keys())]
                 self._record(record, holders, len(holders) == len(starts))
 
     def _record(self, record: Record, holders: Iterable[int], everywhere: bool) -> None:
-        if record.key is None:  # from before the topic was compacted; compaction drops it
+        # A record without a key was written before compaction was turned on. Compaction drops it.
+        if record.key is None:
             return
         key = xxh3_128_intdigest(record.key)
         if self._watched is not None:
@@ -239,7 +263,11 @@ class KeyComparison:
             self.suspects.add(key)
 
     def disputed(self, starts: Mapping[int, int]) -> dict[int, dict[int, int]]:
-        """The watched keys on which replicas disagree: by broker, the value's offset or -1."""
+        """The watched keys on whose last value the replicas disagree.
+
+        Each key's hash maps to the offset of that value on each broker, or to -1 where the key has
+        no value.
+        """
         start = max(starts.values())
         found = {}
         for key, last in self._last.items():
@@ -252,5 +280,5 @@ class KeyComparison:
 def _visible_records(batch: ReplicaBatch) -> list[Record]:
     try:
         return batch.records() if batch.visible else []
-    except CorruptRecord:  # its checksum is right, so it was produced like that
+    except CorruptRecord:  # the checksum is valid, so the producer sent the batch like this
         return []

@@ -1,4 +1,9 @@
-"""`barnabas cluster verify`: reads every in-sync replica as a consumer would, and compares them."""
+"""`barnabas cluster verify`: reads every in-sync replica as a consumer would, and compares them.
+
+This module fetches the batches and lines them up by offset. `replica_comparison.py` compares them.
+The cluster keeps running meanwhile, so the comparison has to allow for new writes, retention and
+compaction.
+"""
 
 from __future__ import annotations
 
@@ -47,16 +52,23 @@ ATTEMPTS: Final = 3
 POLL_MS: Final = 100
 #: How long an in-sync follower may take to learn the leader's high watermark.
 CATCH_UP_MS: Final = 10_000
-#: Keys in doubt that one pass may hold. With more, the keys are compared in shards.
+#: Limits the memory for one pass over a compacted partition. A suspect is a key whose last record
+#: is not on every replica. If there are more, the keys are split into shards and compared
+#: separately.
 MAX_SUSPECTS: Final = 250_000
 #: Allowance for the difference between this machine's clock and the brokers'.
 CLOCK_MARGIN_MS: Final = 600_000
-#: Kafka's replica id for tools. With it a follower answers ListOffsets too.
+#: The replica id that Kafka reserves for debugging tools. With it, a follower responds to
+#: ListOffsets too.
 DEBUGGING: Final = -2
 
 
 class Verdict(NamedTuple):
-    """The result for one partition. `skipped` says what could not be compared, and why."""
+    """The result for one partition.
+
+    `compared` has the ids of the brokers that were compared. `skipped` says what could not be
+    compared, and why.
+    """
 
     topic: str
     partition: int
@@ -77,10 +89,12 @@ class Verdict(NamedTuple):
 def verify(topics: tuple[str, ...], bootstrap: str, output: str) -> None:
     """Compare the replicas of each partition, and check their checksums.
 
-    It reads every in-sync replica in full and changes nothing. Writes, retention and compaction may
-    go on meanwhile. In a compacted topic, every key must have the same last value on all replicas.
+    The command reads every in-sync replica in full and changes nothing. Writes, retention and
+    compaction may continue meanwhile. In a compacted topic, every key must have the same last value
+    on all replicas.
 
-    Exit code 0: all are equal; 6: some differ or are damaged; 1: some could not be compared.
+    The exit code is 0 if all replicas are equal, 6 if some differ or are damaged, and 1 if some
+    could not be compared.
     """
     verdicts = with_cluster(bootstrap, lambda cluster: verify_topics(cluster, topics))
     differing = sum(bool(each.differences) for each in verdicts)
@@ -123,7 +137,10 @@ def _plain(verdict: Verdict) -> dict[str, object]:
 
 
 async def verify_topics(cluster: Cluster, names: Sequence[str]) -> list[Verdict]:
-    """A verdict for each partition of these topics, or of all. Raises `AdminError`."""
+    """Verify each partition of the named topics, or of all topics if `names` is empty.
+
+    Raises `AdminError`.
+    """
     admin, clock = Admin.over(cluster), cluster.ports.clock
     topics = (await admin.describe_topics(names)).values() if names else await all_topics(admin)
     configs = await admin.describe_configs(
@@ -153,7 +170,11 @@ async def _verify(
     partition: PartitionDescription,
     configs: Mapping[str, ConfigEntry],
 ) -> Verdict:
-    """Starts over, with new metadata, when a replica goes away or stops being in sync."""
+    """Verify one partition.
+
+    If a replica goes down or falls out of sync, start again with fresh metadata, up to `ATTEMPTS`
+    times in all.
+    """
     index, differences, reason = partition.partition, Differences(), ""
     for attempt in range(ATTEMPTS):
         try:
@@ -179,7 +200,7 @@ async def _verify(
 
 
 class _Check:
-    """One attempt at one partition."""
+    """One attempt to compare the in-sync replicas of one partition."""
 
     def __init__(
         self,
@@ -216,10 +237,13 @@ class _Check:
         comparison.finish(end, self._starts)
 
     async def _compare_keys(self, shard: KeyShard) -> bool:
-        """False if the shard has too many keys in doubt.
+        """Compare the last values of the keys in `shard`.
 
-        Compaction may remove a record during a pass, for a newer one after the end of that pass.
-        So a key counts as different only if two passes find the same disagreement.
+        Returns False if the shard has more than `MAX_SUSPECTS` suspects.
+
+        During a pass, compaction may remove a record in favour of a newer one that lies beyond the
+        end of that pass. So a key counts as different only if two passes find the same
+        disagreement.
         """
         first = KeyComparison(self._differences, shard)
         async for copies in self._aligned(await self._offset(self._leader, LATEST)):
@@ -241,7 +265,10 @@ class _Check:
         return comparison.disputed(self._starts)
 
     async def _aligned(self, end: int) -> AsyncIterator[dict[int, ReplicaBatch]]:
-        """The copies of each batch below `end`, by broker. Keeps the log starts up to date."""
+        """Read all replicas in step, and yield the copies of each batch below `end`, by broker.
+
+        The log starts in `_starts` are refreshed before and after.
+        """
         await self._read_starts()
         readers = {broker: self._batches(broker, end) for broker in self._starts}
         heads: dict[int, ReplicaBatch] = {}
@@ -262,6 +289,7 @@ class _Check:
             self._starts[broker] = await self._offset(broker, EARLIEST)
 
     async def _batches(self, broker: int, end: int) -> AsyncIterator[ReplicaBatch]:
+        """Yield one broker's batches below `end`, waiting for a follower that is briefly behind."""
         clock, offset = self._cluster.ports.clock, self._starts[broker]
         deadline_ms = clock.monotonic_ms() + CATCH_UP_MS
         while offset < end:
@@ -282,7 +310,7 @@ class _Check:
                         return
                     if batch.last >= offset:
                         yield batch
-                        # The length of a damaged batch may be wrong, too.
+                        # A damaged batch's last offset cannot be trusted, so advance by only one.
                         offset = batch.last + 1 if batch.sound else max(offset, batch.first) + 1
                 if offset == before and data.records:
                     raise CorruptRecord("the broker sends no whole batch")

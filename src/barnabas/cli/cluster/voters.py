@@ -24,9 +24,10 @@ NODE_ID = click.IntRange(0, 2**31 - 1)
 @click.argument("address", metavar="HOST:PORT")
 @bootstrap_option
 def add_controller(node: int, address: str, bootstrap: str) -> None:
-    """Make a running controller a voter; HOST:PORT is its controller listener.
+    """Make a running controller a voter.
 
-    Format it with `barnabas format --no-initial-controllers` and start it first.
+    HOST:PORT is the address of its controller listener. Before you run this, format the controller
+    with `barnabas format --no-initial-controllers` and start it.
     """
     host, port = parse_address(address)
 
@@ -64,7 +65,10 @@ def add_controller(node: int, address: str, bootstrap: str) -> None:
 @click.argument("node", type=NODE_ID)
 @bootstrap_option
 def remove_controller(node: int, bootstrap: str) -> None:
-    """Take a controller out of the voters. Stop it afterwards, not before, if it still runs."""
+    """Remove a controller from the voters.
+
+    If the controller is running, stop it only after this command has finished.
+    """
 
     async def work(admin: Admin) -> None:
         await need_dynamic(admin)
@@ -79,7 +83,7 @@ def remove_controller(node: int, bootstrap: str) -> None:
 
 
 def find_voter(quorum: QuorumDescription, node: int) -> QuorumReplica | None:
-    """The node's entry, if it is a voter."""
+    """The node's entry in the quorum, or None if it is not a voter."""
     return next((r for r in quorum.replicas if r.id == node and r.role != "observer"), None)
 
 

@@ -1,1 +1,1 @@
-"""What commands share: options, client settings, output, errors and progress."""
+"""Code that the commands share: options, client settings, output, errors and progress bars."""

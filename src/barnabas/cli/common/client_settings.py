@@ -1,4 +1,4 @@
-"""Client settings from `--command-config FILE` and `-X name=value`, for any kind of client."""
+"""Builds the settings of any kind of client from `--command-config FILE` and `-X name=value`."""
 
 from __future__ import annotations
 
@@ -28,11 +28,13 @@ def client_settings(
     defaults: Mapping[str, object] | None = None,
     options: Mapping[str, object] | None = None,
 ) -> dict[str, object]:
-    """The settings to pass to `Admin`, `Producer` or `Consumer` in a command with `bootstrap_option`.
+    """The settings for an `Admin`, `Producer` or `Consumer` in a command with `bootstrap_option`.
 
-    Later sources win: the command's `defaults`, the file, `-X`, the command's own `options`. One
-    file serves all commands, so settings of other kinds of client are left out. An unknown name is
-    a warning in the file, as with Kafka's tools, and an error after `-X`. Raises `Failure`.
+    The sources are `defaults`, the file, `-X` and `options`, and each overrides those before it.
+    One file serves all commands, so settings for other kinds of client than `role` are left out.
+
+    An unknown name in the file causes a warning, as with Kafka's tools. An unknown name after `-X`
+    is an error. Raises `Failure`.
     """
     parse_bootstrap(bootstrap)
     given = given_settings()
@@ -66,7 +68,11 @@ def producer_configs(
     *,
     record_bytes: int = 0,
 ) -> tuple[ClientConfig, ProducerConfig]:
-    """The configs of a command that produces, from its options (None: not given) and settings."""
+    """Build the client and producer configs of a command that produces.
+
+    The arguments are the command's options, with None for one that was not given. They override the
+    client settings.
+    """
     from barnabas.client.producer.settings import producer_settings
 
     codec = (compression or given_settings().get("compression.type") or "none").lower()
@@ -95,9 +101,10 @@ def producer_configs(
 
 
 def _unknown(role: Role, name: str, value: str) -> str | None:
-    """The client's complaint if it has no setting of this name."""
+    """The error message if this kind of client has no setting called `name`, otherwise None."""
     if name in CLIENT_NAMES or name in unsupported_configs.SECURITY:
-        return None  # alone, it would be warned of as unused
+        # Don't parse such a setting on its own, because the client would warn that it is unused.
+        return None
     try:
         _parser(role)({name: value}, {})
     except (ValueError, TypeError) as error:

@@ -1,4 +1,4 @@
-"""Exit codes, and errors as one sentence with a hint of what to do next."""
+"""The exit codes, and `Failure`, the exception with which a command reports an error."""
 
 from __future__ import annotations
 
@@ -39,13 +39,16 @@ MEANINGS: dict[Exit, str] = {
 
 
 def sentence(error: object) -> str:
-    """An error's text with a full stop, unless it ends with one or with "did you mean 'x'?"."""
+    """An error's text, with a full stop added unless it ends with one or with a question mark."""
     text = str(error)
     return text if text.endswith((".", "?")) else f"{text}."
 
 
 class Failure(Exception):
-    """Ends the command: `message` goes to stderr as one sentence, `hint` says what to do next."""
+    """An error that ends the command with the exit code `code`.
+
+    `message` is printed to stderr. `hint` follows it, and tells the user what to do next.
+    """
 
     def __init__(self, message: str, code: Exit = Exit.FAILED, hint: str | None = None) -> None:
         super().__init__(message)

@@ -1,4 +1,4 @@
-"""Turns the client's errors into failures of a command. Imported once something went wrong."""
+"""Turns the client's errors into a `Failure` with a hint. Imported only when a command fails."""
 
 from __future__ import annotations
 
@@ -52,11 +52,13 @@ _HINTS = {
 
 
 def explain(error: Exception) -> Failure | None:
-    """The failure that an error means, None for one that is not the client's."""
+    """The `Failure` to show for an error, or None if the error is unexpected and so a bug."""
     failure = error if isinstance(error, Failure) else _explained(error)
     if failure is not None and failure is not error and ADVERTISED in failure.message:
         failure.hint = "`barnabas doctor` checks the addresses of all brokers."
-    if failure is not None:  # messages quote names that others chose; only ours have several lines
+    # Escape the text, because it may quote untrusted names. Only the command line's own messages
+    # may keep their line breaks.
+    if failure is not None:
         failure.message = printable(failure.message, "\n" if failure is error else "")
         failure.hint = failure.hint and printable(failure.hint, "\n")
     return failure
@@ -67,7 +69,7 @@ def _explained(error: Exception) -> Failure | None:
         return Failure(
             sentence(error), Exit.USAGE, "Raise the limit with -X max.request.size=BYTES."
         )
-    if isinstance(error, struct.error):  # while a request was written
+    if isinstance(error, struct.error):  # raised while a request was being encoded
         return Failure(
             f"A number or a name is too large for Kafka's protocol: {error}.", Exit.USAGE
         )
@@ -108,12 +110,12 @@ def _explained(error: Exception) -> Failure | None:
 
 
 def says(error: AdminError, code: ErrorCode) -> bool:
-    """Whether an item failed with this code."""
+    """Whether any item of the admin request failed with this error code."""
     return any(isinstance(e, KafkaError) and e.code is code for e in error.failures.values())
 
 
 def _first(error: AdminError) -> Failure | None:
-    """What the first item met, and how many others failed."""
+    """Explain the error of the first failed item, and say how many other items failed."""
     item, cause = next(iter(error.failures.items()))
     if isinstance(cause, KafkaError):
         name = item_text(item) or "''"

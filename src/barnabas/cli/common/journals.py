@@ -9,9 +9,9 @@ from barnabas.server.log.names import LOCK
 
 
 def journal_refusal(directory: str) -> str:
-    """Why a start would refuse the journal.
+    """The reason why a node would refuse to start with this directory's journal, or "".
 
-    Empty if it would not, if a node runs there, or if this account may not open the files.
+    The result is also "" if a node is running there, or if this user may not open the files.
     """
     from barnabas.host.files.disk import HostDisk
     from barnabas.host.files.locks import is_locked

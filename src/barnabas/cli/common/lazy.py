@@ -1,4 +1,4 @@
-"""A click group whose commands are imported when they run: `barnabas start` pays for itself only."""
+"""A click group that imports a command only when it runs, to keep startup fast."""
 
 from __future__ import annotations
 
@@ -13,30 +13,37 @@ class PipeClosed(Exception):
 
 
 class Interrupted(Exception):
-    """Ctrl-C."""
+    """The user has pressed Ctrl-C."""
 
 
 class LazyGroup(click.Group):
-    """Commands by name: (module, what it does in one line). The module has the name's `command`."""
+    """A group whose commands are imported on demand.
+
+    `lazy` maps each command's name to its module and its one-line help. The module must define the
+    command as `command`.
+    """
 
     def __init__(self, *args: Any, lazy: dict[str, tuple[str, str]], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._lazy = lazy
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """All names, in the order in which they were given."""
+        """The names of all commands, in the order in which they were given."""
         return [*self._lazy, *super().list_commands(ctx)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import a command."""
+        """Return the command with this name, importing its module if necessary."""
         found = self._lazy.get(cmd_name)
         if found is None:
             return super().get_command(ctx, cmd_name)
         return cast(click.Command, import_module(found[0]).command)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; click itself would take a broken pipe for a plain failure, and would
-        print a line when it is interrupted."""
+        """Run the command, raising `PipeClosed` for a broken pipe and `Interrupted` for Ctrl-C.
+
+        Otherwise click would treat a broken pipe as an ordinary failure, and print a line after
+        Ctrl-C.
+        """
         try:
             return super().invoke(ctx)
         except OSError as error:

@@ -1,7 +1,7 @@
-"""Logs: one line per event, for people on a terminal or as JSON for programs.
+"""Formats log records as one line each, either for people or as JSON for programs.
 
-Structure travels in `extra`: `log.warning("directory offline", extra={"path": ...})` becomes
-`path=...` after the text, or a member of the JSON object.
+Pass structured fields in `extra`, as in `log.warning("directory offline", extra={"path":
+...})`. They appear as `path=...` after the text, or as members of the JSON object.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ def _extra(record: logging.LogRecord) -> dict[str, object]:
 
 
 class HumanFormatter(logging.Formatter):
-    """`12:34:56.789 INFO  server: text key=value`; a traceback, if any, follows indented."""
+    """Formats a log record for people: `12:34:56.789 INFO  server: text key=value`."""
 
     def __init__(self, *, colour: bool) -> None:
         super().__init__()
         self._colour = colour
 
     def format(self, record: logging.LogRecord) -> str:
-        """The event as a line."""
+        """Format the record as one line, followed by its traceback if it has one."""
         clock = datetime.fromtimestamp(record.created).strftime("%H:%M:%S")
         level = record.levelname.ljust(7)
         if self._colour:
@@ -45,10 +45,13 @@ class HumanFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """One JSON object per event: time (UTC, ISO 8601), level, logger, message, and what it adds."""
+    """Formats a log record as a JSON object.
+
+    Its members are time (UTC, ISO 8601), level, logger, message, and the fields of `extra`.
+    """
 
     def format(self, record: logging.LogRecord) -> str:
-        """The event as a line."""
+        """Format the record as one line of JSON."""
         import json  # only JSON logs need it
 
         moment = datetime.fromtimestamp(record.created, UTC)
@@ -65,7 +68,10 @@ class JsonFormatter(logging.Formatter):
 
 
 def set_up(form: str, level: str, stream: TextIO | None = None) -> None:
-    """Send all events from `level` on to `stream` (default stderr) as "human" or "json" lines."""
+    """Send log records of `level` and above to `stream` (default stderr).
+
+    `form` is "human" or "json".
+    """
     out = sys.stderr if stream is None else stream
     handler = logging.StreamHandler(out)
     human = HumanFormatter(colour=out.isatty())
@@ -73,5 +79,6 @@ def set_up(form: str, level: str, stream: TextIO | None = None) -> None:
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
-    # Warnings of the event loop about slow callbacks and the like are events too.
+    # Log Python's warnings too, such as those from the event loop, so that they have the same
+    # format.
     logging.captureWarnings(True)

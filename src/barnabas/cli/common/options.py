@@ -1,4 +1,4 @@
-"""Options that several commands share, and help texts with examples kept as they are written."""
+"""Options that several commands share, parsers for their values, and examples for help texts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BOOTSTRAP_SERVERS = "bootstrap.servers"
 
 
 def filled(text: str) -> str:
-    """The type of arguments that must not be empty."""
+    """A click type for arguments that must not be empty."""
     if not text:
         raise click.BadParameter("it is empty.")
     return text
@@ -28,7 +28,10 @@ def filled(text: str) -> str:
 
 @dataclass
 class GivenSettings:
-    """Client settings on the command line: from --command-config, and from -X."""
+    """The client settings given to the running command.
+
+    `file` has those from --command-config, and `flags` those from -X.
+    """
 
     file: dict[str, str] = field(default_factory=dict)
     flags: dict[str, str] = field(default_factory=dict)
@@ -37,14 +40,16 @@ class GivenSettings:
     _warned: set[str] = field(default_factory=set)
 
     def get(self, name: str) -> str | None:
-        """The value of a setting; -X wins over the file."""
+        """The value of a setting, or None. -X overrides the file."""
         return self.flags.get(name, self.file.get(name))
 
     def overriding(self, own: Container[str]) -> dict[str, str]:
-        """The settings to put over those of a worker or an application, which has the names `own`.
+        """The settings that override those of a Connect worker or a Streams application.
 
-        A file that only the environment names fills gaps, and none if there is a login: else a
-        worker would run as the administrator whose shell started it.
+        `own` has the names that the worker or application sets itself. A file that was named only
+        by BARNABAS_COMMAND_CONFIG does not override those. It is ignored entirely if `own` includes
+        `security.protocol`. Otherwise a worker would run with the login of the administrator whose
+        shell started it.
         """
         file = self.file
         if self.file_from_environment:
@@ -58,7 +63,7 @@ class GivenSettings:
         return merged(file, self.flags)
 
     def warn_once(self, text: str, warn: Callable[[str], None]) -> None:
-        """Warn once, however many clients the command makes."""
+        """Pass `text` to `warn` only the first time, even if the command creates several clients."""
         if text not in self._warned:
             self._warned.add(text)
             warn(text)
@@ -86,14 +91,17 @@ def _keep_file(context: click.Context, _option: click.Parameter, path: str | Non
 
 
 def _bootstrap(context: click.Context, _option: click.Parameter, value: str) -> str:
-    """-b wins over bootstrap.servers in the settings, which wins over the environment."""
+    """Choose the bootstrap address.
+
+    -b takes precedence over the setting bootstrap.servers, and that over BARNABAS_BOOTSTRAP.
+    """
     if context.get_parameter_source("bootstrap") is click.core.ParameterSource.COMMANDLINE:
         return value
     return given_settings().get(BOOTSTRAP_SERVERS) or value
 
 
 def settings_options(command: Command) -> Command:
-    """-X and --command-config. They add no argument to the command's function."""
+    """Add -X and --command-config. The command reads them with `given_settings`, not as arguments."""
     command = click.option(
         "-X",
         "--command-property",
@@ -117,7 +125,7 @@ def settings_options(command: Command) -> Command:
 
 
 def bootstrap_option(command: Command) -> Command:
-    """How to reach the cluster: -b/--bootstrap (the argument `bootstrap`), -X, --command-config."""
+    """Add the connection options: -b/--bootstrap (passed as `bootstrap`), -X and --command-config."""
     return click.option(
         "-b",
         "--bootstrap",
@@ -129,12 +137,12 @@ def bootstrap_option(command: Command) -> Command:
         show_envvar=True,
         metavar="HOST:PORT[,...]",
         callback=_bootstrap,
-        help="Where a node of the cluster listens.",
+        help="The address of one or more nodes of the cluster.",
     )(settings_options(command))
 
 
 def output_option(command: Command) -> Command:
-    """-o/--output."""
+    """Add -o/--output, which chooses between a table, JSON and YAML."""
     return click.option(
         "-o",
         "--output",
@@ -146,12 +154,12 @@ def output_option(command: Command) -> Command:
 
 
 def examples(*lines: str) -> str:
-    """An epilog with example calls, one per line, that click does not re-wrap."""
+    """Build a help epilog with one example on each line. click does not re-wrap the lines."""
     return "\b\nExamples:\n" + "\n".join(f"  {line}" for line in lines)
 
 
 def parse_bootstrap(text: str) -> list[tuple[str, int]]:
-    """Addresses from `HOST:PORT[,HOST:PORT...]`; IPv6 hosts are in brackets."""
+    """Parse `HOST:PORT[,HOST:PORT...]`, with IPv6 hosts in brackets. Raises `Failure`."""
     found = [parse_address(part.strip()) for part in text.split(",") if part.strip()]
     if not found:
         raise Failure("The bootstrap address is empty.", Exit.USAGE, "Use HOST:PORT.")
@@ -159,7 +167,7 @@ def parse_bootstrap(text: str) -> list[tuple[str, int]]:
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """Host and port from `HOST:PORT`, `HOST` (port 9092) or `[IPV6]:PORT`. Raises `Failure`."""
+    """Parse `HOST:PORT`, `HOST` (port 9092) or `[IPV6]:PORT`. Raises `Failure`."""
     try:
         return addresses.parse_address(text)
     except ValueError:
@@ -167,12 +175,15 @@ def parse_address(text: str) -> tuple[str, int]:
 
 
 def parse_pairs(pairs: Iterable[str], option: str) -> dict[str, str]:
-    """`key=value` texts as a dict; the value may hold more equal signs."""
+    """Parse `key=value` strings into a dict. A value may contain further equals signs.
+
+    Raises `Failure`, naming `option`.
+    """
     found: dict[str, str] = {}
     for pair in pairs:
         key, equals, value = pair.partition("=")
         if not equals or not key.strip():
-            # Only what is clearly a name is shown: the rest may be a password.
+            # Show only a prefix that is clearly a setting's name. The rest may be a password.
             name = re.match(r"[a-z]+([._][a-z]+)+", pair)
             which = f", and {name[0]} has no =" if name else ""
             raise Failure(f"{option} takes KEY=VALUE{which}.", Exit.USAGE)

@@ -1,4 +1,4 @@
-"""Results on stdout: tables for people, JSON and YAML for programs."""
+"""Prints results to stdout: tables for people, and JSON or YAML for programs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def emit(data: object, form: str) -> None:
     if form == "json":
         click.echo(printable_json(json.dumps(data, indent=2, ensure_ascii=False)))
         return
-    import yaml  # slow to import, and rarely wanted
+    import yaml  # slow to import, and rarely needed
 
     text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)
     if printable(text, "\n") != text:
@@ -55,16 +55,16 @@ def _rich_table(
     for title in columns:
         grid.add_column(title, justify="right" if title in right else "left", overflow="fold")
     for row in rows:
-        # Cells are data: no markup, no highlighting.
+        # Wrap each cell in `Text`, so that rich does not interpret its content as markup.
         grid.add_row(*(Text(cell) for cell in row))
     Console(highlight=False).print(grid)
 
 
 def counted(number: int, noun: str) -> str:
-    """ "1 record", "2 records"."""
+    """Format a count with its noun: "1 record", "2 records"."""
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def note(text: str) -> None:
-    """One line for the person in front of it, on stderr, so that stdout stays clean for data."""
+    """Print a line for the user to stderr, so that stdout contains only data."""
     click.echo(printable(text), err=True)

@@ -1,4 +1,4 @@
-"""Positions in `--from`, `--until`, `--before` and `--to`: warnings and refusals."""
+"""Parses the positions in `--from`, `--until`, `--before` and `--to`, and explains bad ones."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from barnabas.client.positions import Anchor, Start, parse_start
 
 
 def option_position(option: str, text: str, zone: str | None = None) -> Start:
-    """`parse_start` for an option, with a warning for seconds. Raises `Failure`."""
+    """Parse an option's position with `parse_start`. Raises `Failure`.
+
+    Warns if a timestamp seems to be in seconds instead of milliseconds.
+    """
     try:
         start = parse_start(text, zone)
     except ValueError as error:
@@ -22,12 +25,12 @@ def option_position(option: str, text: str, zone: str | None = None) -> Start:
 
 
 def looks_like_seconds(timestamp: int) -> bool:
-    """Whether a timestamp is in 1970 as milliseconds, and between 1973 and 2286 as seconds."""
+    """Whether a timestamp falls in 1970 if read as milliseconds, and in 1973 to 2286 as seconds."""
     return 10**8 <= timestamp < 10**10
 
 
 def beyond_the_end(name: tuple[str, int], wanted: int, end: int) -> Failure:
-    """The refusal of a command that would delete or skip records up to an offset that is not there."""
+    """The error for a command that would delete or skip records beyond the end of the log."""
     return Failure(
         f"{name[0]}-{name[1]} ends at offset {end}, so {wanted} is beyond its end. "
         "Nothing was changed.",
@@ -38,7 +41,7 @@ def beyond_the_end(name: tuple[str, int], wanted: int, end: int) -> Failure:
 
 
 def in_the_future() -> Failure:
-    """The same for a time."""
+    """The error for a command that would delete or skip records up to a time in the future."""
     return Failure(
         "That time is in the future, beyond the last record. Nothing was changed.",
         Exit.USAGE,

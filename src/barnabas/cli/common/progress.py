@@ -1,4 +1,4 @@
-"""A progress bar on stderr for work that takes longer than a second in front of a person."""
+"""Progress bars on stderr, for work that takes longer than a second."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ PATIENCE_MS = 1000
 
 
 class ProgressBar:
-    """Shows itself once the work has taken a second, if stderr is a terminal; else does nothing.
+    """A progress bar that appears once the work has taken a second. Use it as a context manager.
 
-    `total` may be None: then it shows what was done so far. `hidden` when the terminal is busy with
-    the data itself; `now_ms` is a monotonic clock. Use it as a context manager.
+    It does nothing unless stderr is a terminal. If `total` is None, it shows only the amount done
+    so far. `now_ms` is a monotonic clock. Set `hidden` if the command prints its data to the
+    terminal meanwhile.
     """
 
     def __init__(
@@ -53,7 +54,7 @@ class ProgressBar:
             self._bar.stop()
 
     def advance(self, amount: int) -> None:
-        """`amount` more is done."""
+        """Report that `amount` more units of work are done."""
         if not self._wanted:
             return
         self._done += amount
@@ -80,7 +81,10 @@ class ProgressBar:
 
 
 class ProgressBars(ExitStack):
-    """A callback for work that reports (title, done, total): one bar at a time, for each title."""
+    """A progress callback that takes (title, done, total). Use it as a context manager.
+
+    Each new title replaces the previous bar with a new one.
+    """
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Reads the text files that commands are given."""
+"""Reads the text and properties files that are named on the command line."""
 
 from __future__ import annotations
 
@@ -15,9 +15,12 @@ log = logging.getLogger("barnabas.cli")
 
 
 def read_text(path: str, code: Exit = Exit.USAGE, fallback: str | None = None) -> str:
-    """A small text file in UTF-8, UTF-16 or else `fallback`. Raises `Failure`, with `code` if the
-    file is not text."""
-    from barnabas.client import properties_file  # `barnabas --help` does without the host
+    """Read a small text file in UTF-8 or UTF-16, or else in the encoding `fallback`.
+
+    Raises `Failure`. Its exit code is `code` if the file can be opened but is not text.
+    """
+    # Imported late, so that `barnabas --help` does not load the package `host`.
+    from barnabas.client import properties_file
 
     try:
         return properties_file.read_text(path, MAX_FILE_BYTES, fallback)
@@ -28,15 +31,18 @@ def read_text(path: str, code: Exit = Exit.USAGE, fallback: str | None = None) -
 
 
 def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]:
-    """Names and values in a .properties file. Raises `Failure`, with `code` for bad content.
+    """Read a .properties file. Raises `Failure`, with the exit code `code` for invalid content.
 
-    A file that is not valid UTF-8 is read as Latin-1, which is what Java does with all of them.
+    A file that is not valid UTF-8 is read as Latin-1, which Java uses for all properties files.
     """
     return parse_properties(path, read_text(path, code, "latin-1"), code)
 
 
 def parse_properties(path: str, text: str, code: Exit) -> dict[str, str]:
-    """The same for the text of such a file. A stray line only warns, since Kafka accepts such a file."""
+    """Parse the text of a .properties file. Raises `Failure` with the exit code `code`.
+
+    A line that is not NAME=VALUE causes only a warning, because Kafka accepts such files.
+    """
     try:
         found, strays = load_handwritten(text)
     except ConfigError as error:
@@ -49,6 +55,6 @@ def parse_properties(path: str, text: str, code: Exit) -> dict[str, str]:
             f", as are {len(strays) - 1} more" if strays[1:] else "",
         )
     for name, value in found.items():
-        if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):  # the format has no quoting
+        if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):  # properties files have no quoting
             log.warning("%s: the quotes are part of the value of %r; remove them", path, name)
     return found

@@ -1,4 +1,4 @@
-"""How a command finds the schema registry, and what it says when the registry refuses."""
+"""The option --schema-registry, and a registry client whose errors are explained to the user."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ _NAME_IT: Final = f"name one with --schema-registry URL or {URL} in --command-co
 
 
 def _url(context: click.Context, _option: click.Parameter, value: str | None) -> str | None:
-    """The option wins over the settings, which win over the environment."""
+    """Choose the registry's URL: the option first, then the client settings, then the variable."""
     if context.get_parameter_source("schema_registry") is click.core.ParameterSource.COMMANDLINE:
         return value
     return given_settings().get(URL) or value
 
 
 def registry_option(command: Command) -> Command:
-    """--schema-registry."""
+    """Add --schema-registry, which the command gets as `schema_registry`."""
     return click.option(
         "--schema-registry",
         metavar="URL",
@@ -42,9 +42,10 @@ def registry_option(command: Command) -> Command:
 
 @contextmanager
 def using_registry(bootstrap: str, url: str | None) -> Iterator[RegistryAdmin]:
-    """A client, whose errors end the block as a `Failure`.
+    """Yield a registry client, and turn its errors within the block into `Failure`.
 
-    Only the default cluster has a default registry: ids of another registry would be wrong.
+    `DEFAULT_URL` is assumed only for the default bootstrap address. For any other cluster, that
+    registry would probably have the wrong schema ids.
     """
     from barnabas.cli.common.client_settings import client_settings
     from barnabas.serialization.registry.schemas import RegistryError, RegistryUnavailable

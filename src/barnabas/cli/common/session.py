@@ -1,4 +1,4 @@
-"""Runs a command's work against a cluster, on an event loop of its own."""
+"""Connects to a cluster and runs a command's async work on a new event loop."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ def with_cluster(
     client_id: str = "barnabas-cli",
     config: ClientConfig | None = None,
 ) -> Result:
-    """Connect, do `work`, disconnect. Ctrl-C cancels the work and raises KeyboardInterrupt.
+    """Connect to the cluster, run `work`, disconnect, and return the result.
 
-    Without `config` the connections follow -X and --command-config.
+    Without `config`, the connections use the settings from -X and --command-config. Ctrl-C cancels
+    the work and raises KeyboardInterrupt.
     """
     addresses = parse_bootstrap(bootstrap)
     if config is None:
@@ -46,5 +47,5 @@ def with_cluster(
 
 
 def with_admin(bootstrap: str, work: Callable[[Admin], Awaitable[Result]]) -> Result:
-    """As `with_cluster`, for administration."""
+    """Like `with_cluster`, but `work` gets an `Admin`."""
     return with_cluster(bootstrap, lambda cluster: work(Admin.over(cluster)))

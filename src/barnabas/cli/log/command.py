@@ -30,7 +30,7 @@ from barnabas.server.log.names import UNRESTORED
 
 @click.group("log")
 def command() -> None:
-    """See where data is stored, and look into the files there. Read only."""
+    """Show where data is stored, and inspect the files there. Nothing is changed."""
 
 
 command.add_command(dirs)
@@ -47,8 +47,16 @@ command.add_command(info)
     )
 )
 @click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True), metavar="FILE...")
-@click.option("--records/--no-records", default=None, help="Show records. Default: metadata only.")
-@click.option("--verify", is_flag=True, help="Check everything; print only the first bad byte.")
+@click.option(
+    "--records/--no-records",
+    default=None,
+    help="Show the records in each batch. Default: only for the metadata log and its snapshots.",
+)
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Check each file in full, and print only the result: the first bad byte, if there is one.",
+)
 @click.option(
     "-o",
     "--output",
@@ -58,19 +66,23 @@ command.add_command(info)
     help="table: a line per item. json: an object per line.",
 )
 def dump(paths: tuple[str, ...], records: bool | None, verify: bool, output: str) -> None:
-    """Print what is in FILE...: segments (batches, records), offset, time and transaction indexes,
-    producer snapshots, checkpoints, metadata logs and snapshots, meta.properties, quorum-state.
+    """Print the contents of files in a log directory.
 
-    Safe while the node runs. A segment includes the batches that are still in the node's journal.
-    A directory stands for all files in it. --verify checks frames, CRCs,
-    offsets and epochs, every record, and indexes against their segment; the exit code is 6
-    when something is wrong.
+    The command reads segments (batches and records), offset, time and transaction indexes, producer
+    snapshots, checkpoints, metadata logs and snapshots, meta.properties and quorum-state. If FILE
+    is a directory, all files in it are read.
+
+    It is safe while the node runs. A segment's output includes the batches that are still in the
+    node's journal.
+
+    --verify checks batch lengths, CRCs, offsets, epochs and every record, and compares indexes with
+    their segment. The exit code is 6 if a file is damaged.
     """
     damaged = False
     journals = Journals()
     for path in _files(paths):
         if path not in paths and not _exists(path):
-            continue  # a running node has removed it
+            continue  # a running node has removed the file since it was listed
         if verify and path not in paths and path.endswith(UNRESTORED):
             note(f"{path}: not checked. The node has set it aside, and does not need it.")
             continue
@@ -106,7 +118,8 @@ def _exists(path: str) -> bool:
 
 def _files(paths: Iterable[str]) -> Iterator[str]:
     def cannot_list(error: OSError) -> None:
-        # A running node may have removed the folder, and only root can read the other.
+        # Ignore a folder that a running node has just removed, and lost+found, which only root can
+        # read.
         if not isinstance(error, FileNotFoundError) and not error.filename.endswith("lost+found"):
             raise _unreadable(error)
 
@@ -122,7 +135,7 @@ def _files(paths: Iterable[str]) -> Iterator[str]:
 
 
 def _open(path: str) -> memoryview:
-    """A file as memory that is paged in when looked at."""
+    """Map a file into memory, so that only the parts that are used are read."""
     try:
         with open(path, "rb") as file:
             if os.fstat(file.fileno()).st_size == 0:
@@ -153,6 +166,7 @@ def _items(path: str, records: bool | None, verify: bool, journals: Journals) ->
 
 
 def _shifted(items: Iterator[Item], tail: JournalTail) -> Iterator[Item]:
+    """Convert the positions of items read from the journal to positions in the segment."""
     try:
         for item in items:
             yield item | {"position": cast("int", item["position"]) + tail.position}
@@ -178,7 +192,7 @@ def _line(path: str, item: Item, output: str) -> str:
     if output == "json":
         return json.dumps({"path": path} | item, ensure_ascii=False)
     if output == "yaml":
-        import yaml  # slow to import, and rarely wanted
+        import yaml  # slow to import, and rarely needed
 
         text: str = yaml.safe_dump({"path": path} | item, sort_keys=False, allow_unicode=True)
         return "---\n" + text.rstrip("\n")
@@ -201,7 +215,7 @@ def _verify(path: str, output: str, journals: Journals) -> bool:
     count = at = 0
     damage: Damage | None = None
     title = f"checking {os.path.basename(path)}"
-    # (Gone again before anything is printed.)
+    # The bar is removed at the end of the block, before the result is printed.
     with ProgressBar(
         title, os.path.getsize(path), monotonic_ms, as_bytes=True, hidden=False
     ) as bar:

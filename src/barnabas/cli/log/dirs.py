@@ -28,7 +28,7 @@ _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 @bootstrap_option
 @output_option
 def dirs(topics: tuple[str, ...], all_topics: bool, bootstrap: str, output: str) -> None:
-    """Show the log directories of the brokers, their volumes, and which partitions are there."""
+    """Show the brokers' log directories, their free space, and the partitions in them."""
 
     async def work(cluster: Cluster) -> list[LogDirDescription]:
         asked = None
@@ -91,7 +91,7 @@ def _state(directory: LogDirDescription) -> str:
 
 
 def size_text(size: int) -> str | None:
-    """A number of bytes for people; nothing for an unknown one."""
+    """Format a number of bytes, such as "1.5 GiB". Returns None for a negative (unknown) size."""
     if size < 0:
         return None
     unit = 0

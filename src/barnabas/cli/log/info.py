@@ -19,18 +19,25 @@ from barnabas.server.log.names import META_PROPERTIES
 from barnabas.wire import uuids
 
 Found = tuple[str, MetaProperties | None, str | None]
-"""A directory, its meta.properties, and what is wrong with it."""
+"""A directory's path, its parsed meta.properties, and its problem. The last two may be None."""
 
 
 @click.command(
     "info",
     epilog=examples("barnabas log info", "barnabas log info --config server.properties -o json"),
 )
-@click.option("--config", type=click.Path(exists=True, dir_okay=False), help="A server.properties.")
-@click.option("--data", type=click.Path(file_okay=False), help=f"Default: {DEFAULT_DATA}.")
+@click.option(
+    "--config", type=click.Path(exists=True, dir_okay=False), help="The node's server.properties."
+)
+@click.option(
+    "--data", type=click.Path(file_okay=False), help=f"The data directory. Default: {DEFAULT_DATA}."
+)
 @output_option
 def info(config: str | None, data: str | None, output: str) -> int:
-    """Show how the log directories of a node are formatted; exit code 1 when something is wrong."""
+    """Show how the log directories of a node are formatted.
+
+    The exit code is 1 if there is a problem with them.
+    """
     found, problems = inspect_directories(config, data)
     if output != "table":
         plain = [_plain(path, meta, problem) for path, meta, problem in found]
@@ -46,7 +53,10 @@ def info(config: str | None, data: str | None, output: str) -> int:
 
 
 def inspect_directories(config: str | None, data: str | None) -> tuple[list[Found], list[str]]:
-    """The directories of a configuration or of `data`, and all that is wrong with them."""
+    """Inspect the directory `data`, or else the log directories that the file `config` names.
+
+    Returns the directories, and a message for each problem.
+    """
     node_id = None
     if config is not None and data is None:
         node = BrokerConfig.from_properties(

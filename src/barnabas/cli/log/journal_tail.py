@@ -1,4 +1,8 @@
-"""What the journal of a running or crashed node adds to a segment. Nothing is written."""
+"""Finds the batches of a segment that are still only in the node's journal. Nothing is written.
+
+A node appends new batches to its log directory's journal first, and writes them to the segments
+later. So the segments of a running or crashed node may lack their newest batches.
+"""
 
 from __future__ import annotations
 
@@ -19,21 +23,27 @@ INTO_SEGMENTS = (
 
 
 class JournalTail(NamedTuple):
-    """From `position` on, the segment holds `data` once the journal is written into it."""
+    """The end of a segment as it will be once the journal is written into it.
+
+    `data` replaces the segment's bytes from `position` on.
+    """
 
     position: int
     data: bytes
 
 
 class Journals:
-    """Reads each log directory's journal once. Its methods raise `Failure` if they cannot."""
+    """Reads and caches the journal of each log directory. Raises `Failure` if one cannot be read."""
 
     def __init__(self) -> None:
         self._entries: dict[Path, dict[tuple[str, int], list[Entry]]] = {}
 
     def entries(self, segment: Path) -> list[Entry]:
-        """The journal's entries for a `.log` file. Call this before you read the file: a running node
-        drops an entry only after the file has got it."""
+        """The journal's entries for a `.log` file.
+
+        Call this before you read the file. A running node drops an entry only after writing it to
+        the file, so in that order no batch is missed.
+        """
         segment = segment.resolve()
         folder, parsed = segment.parent, names.parse_file(segment.name)
         if parsed is None or parsed[1] != names.LOG:
@@ -42,7 +52,8 @@ class Journals:
             if folder.parent not in self._entries:
                 self._entries[folder.parent] = _read(folder.parent)
             found = self._entries[folder.parent].get((folder.name, parsed[0]), [])
-            # A closed segment is complete, and may have been compacted since.
+            # Use the journal only for the newest segment. An older one is complete, and may have
+            # been compacted since the entries were written.
             if not found or max(folder.glob(f"*{names.LOG}")) != segment:
                 return []
             topic_id = _topic_id(folder)
@@ -53,7 +64,11 @@ class Journals:
 
 
 def tail_of(content: Buffer, entries: list[Entry]) -> JournalTail | None:
-    """None if the segment's `content` has all that its `entries` have."""
+    """Work out what the journal's `entries` add to a segment's `content`.
+
+    Returns None if the segment already has them all, or if it ends before the first one that it
+    lacks.
+    """
     lacking = (e for e in entries if content[e.position : e.position + len(e.data)] != e.data)
     first = next(lacking, None)
     if first is None or first.position > len(content):
@@ -66,7 +81,10 @@ def tail_of(content: Buffer, entries: list[Entry]) -> JournalTail | None:
 
 
 def refuse_if_journaled(segments: list[Path]) -> None:
-    """For a reader of the files alone. Raises `Failure` if some of their records are only in a journal."""
+    """Raise `Failure` if some records of these segments are only in a journal.
+
+    Call this before reading segment files without their journal.
+    """
     journals = Journals()
     for path in segments:
         for each in journals.entries(path):
@@ -85,7 +103,9 @@ def _read(directory: Path) -> dict[tuple[str, int], list[Entry]]:
     with suppress(FileNotFoundError):
         (directory / names.CLEAN_SHUTDOWN).stat()
         if not (directory / names.JOURNAL_GUARD).exists():
-            return {}  # another program has used the directory since
+            # A clean shutdown marker without the journal's guard directory means that the journal
+            # is stale. Another program has used the directory since.
+            return {}
     found: dict[tuple[str, int], list[Entry]] = {}
     for content in sorted(contents, key=generation_of):
         for each in read_frames(content):

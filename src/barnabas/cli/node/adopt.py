@@ -1,4 +1,10 @@
-"""`barnabas adopt`: the operator says that something belongs to this cluster."""
+"""`barnabas adopt`: declares that a copied node, an object store or stray records belong here.
+
+A node does not assume this by itself, because a copy could damage the original's cluster or object
+store (`server/storage/ownership.py`). `adopt node` and `adopt store` edit the file
+`barnabas.place`, which the node reads at its next start. `adopt records` produces the records of
+segment files to a topic.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +37,8 @@ _data_option = click.option(
     "--data",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     required=True,
-    help="The node's metadata directory, which its message names, or the folder of `cluster up`.",
+    help="The node's metadata directory, as named in its error or warning, or the --data of "
+    "`cluster up`.",
 )
 
 
@@ -51,7 +58,8 @@ def command() -> None:
 @click.option(
     "--voters",
     metavar="ID@HOST:PORT,...",
-    help="Join the copies of a dynamic quorum at these addresses instead, and leave the original alone.",
+    help="Don't replace the original. Form a separate cluster with the copied voters of a "
+    "dynamic quorum, at these new addresses.",
 )
 def node(data: Path, voters: str | None) -> None:
     """Let a copy of a node's directory replace the original, in its cluster, tiers and backups.
@@ -74,13 +82,15 @@ def node(data: Path, voters: str | None) -> None:
 def store(data: Path) -> None:
     """Let a node write to and delete from the store at barnabas.remote.url.
 
-    Use it for an empty store that replaces a lost one, for a copy of a node whose original is gone or
-    that has a copy of the store, and to let deletions go on after a rollback.
+    Use it when an empty store replaces a lost one. Use it for a copied node if the original node is
+    gone, or if the store was copied too. After a rollback, it lets the node resume deleting from
+    the store.
     """
     _change(data, lambda owned: owned._replace(borrowed=False, takes_store=True))
 
 
 def _change(data: Path, change: Callable[[Owned], Owned]) -> None:
+    """Apply `change` to the `barnabas.place` file of one node, or of each node of `cluster up`."""
     nodes = existing_nodes(data.absolute(), {})
     with closing(open_disk()) as disk:
         for path in [each.config.metadata_log_dir for each in nodes] or [str(data.absolute())]:
@@ -98,17 +108,23 @@ def _change(data: Path, change: Callable[[Owned], Owned]) -> None:
     ),
 )
 @click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
-@click.option("--topic", help="An existing topic. Default: the one in the folder's name.")
-@click.option("--partition", type=click.IntRange(0), help="Default: the one in the folder's name.")
-@click.option("--append", is_flag=True, help="Also if the partition has records already.")
+@click.option(
+    "--topic", help="The topic to send to, which must exist. Default: the one in the folder's name."
+)
+@click.option(
+    "--partition",
+    type=click.IntRange(0),
+    help="The partition to send to. Default: the one in the folder's name.",
+)
+@click.option("--append", is_flag=True, help="Send the records even if the partition is not empty.")
 @bootstrap_option
 def records(
     paths: tuple[Path, ...], topic: str | None, partition: int | None, append: bool, bootstrap: str
 ) -> None:
     """Send the committed records of a partition's folder, or of some of its .log files, to a topic.
 
-    Keys, values, headers, timestamps and the order stay. The topic gives new offsets. The files are
-    not changed: delete them afterwards.
+    Keys, values, headers, timestamps and the order are preserved. The records get new offsets. The
+    files are not changed, so delete them afterwards.
     """
     files = [f.absolute() for p in paths for f in (p.glob("*.log") if p.is_dir() else [p])]
     if len({each.parent for each in files}) != 1:
@@ -120,7 +136,8 @@ def records(
         topic, partition = topic or named[1], int(named[2]) if partition is None else partition
     if topic is None or partition is None:
         raise Failure(
-            "The folder's name does not say it: give --topic and --partition.", Exit.USAGE
+            "The folder's name has no topic and partition: give --topic and --partition.",
+            Exit.USAGE,
         )
     with closing(open_disk()) as disk:
         stray = StrayRecords(disk, files)

@@ -1,4 +1,8 @@
-"""`barnabas cluster up`: a cluster of several processes on this machine."""
+"""`barnabas cluster up`: runs a cluster on this machine, with one process for each node.
+
+The folder given with `--data` holds `node-N/server.properties` and `node-N/data` for each node. The
+first run writes and formats them, and later runs reuse them.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +53,14 @@ MAX_PORT = 65_535
 
 
 class LocalNode(NamedTuple):
-    """One node of the cluster: its file and its config."""
+    """One node of the cluster: the path of its `server.properties`, and its parsed config."""
 
     file: Path
     config: BrokerConfig
 
     @property
     def address(self) -> str:
-        """Where clients reach it."""
+        """The HOST:PORT at which clients reach this node."""
         listener = (self.config.advertised_broker_listeners or self.config.listeners)[0]
         return format_address(listener.host or HOST, listener.port)
 
@@ -71,36 +75,41 @@ class LocalNode(NamedTuple):
     ),
 )
 @click.option(
-    "--nodes", type=click.IntRange(1, 32), help="Default: as many as --data has, else three."
+    "--nodes",
+    type=click.IntRange(1, 32),
+    help="The number of nodes. Default: as many as --data already has, else three.",
 )
 @click.option(
     "--data",
     type=click.Path(file_okay=False),
     default="./cluster-data",
     show_default=True,
-    help="Holds node-1, node-2, ... with each node's server.properties and data.",
+    help="The cluster's folder. It holds node-1, node-2, ... with each node's "
+    "server.properties and data.",
 )
 @click.option(
     "--port",
     type=click.IntRange(0, MAX_PORT),
-    help=f"Of the first broker; each node takes two. Default: {DEFAULT_PORT}; 0: any free ones.",
+    help=f"The first broker's port. Each node takes two consecutive ports. "
+    f"Default: {DEFAULT_PORT}. 0 takes any free ports.",
 )
 @click.option(
     "--metrics-port",
     type=click.IntRange(1, MAX_PORT - 32),
-    help="Serve /metrics and /readyz of node 1 there, of node 2 on the next port, and so on.",
+    help="Serve /metrics and /readyz of node 1 on this port, of node 2 on the next, and so on.",
 )
 @click.option(
     "--override",
     "overrides",
     multiple=True,
     metavar="KEY=VALUE",
-    help="Any config, for every node. Repeatable.",
+    help="Set a config on every node. Repeatable.",
 )
 @click.option(
     "--secure",
     is_flag=True,
-    help="TLS, logins and ACLs. Puts a CA and an admin user into --data, which stays secured.",
+    help="Turn on TLS, logins and ACLs. Creates a CA and an admin user in --data. Later runs "
+    "stay secured without this flag.",
 )
 @click.option(
     "--zookeeper",
@@ -120,9 +129,10 @@ def command(
 ) -> None:
     """Start a cluster on this machine, one process for each node.
 
-    The first three nodes are controllers as well as brokers. Topics get three replicas, of which two
-    must be in sync. The cluster keeps running when a node is killed, and Ctrl-C stops all nodes. Run
-    again, it finds its data and its ports.
+    The first three nodes are controllers as well as brokers. Topics get three replicas, of which
+    two must be in sync. The cluster keeps running when a node is killed, and Ctrl-C stops all
+    nodes. If you run the command again with the same --data, the cluster keeps its data and its
+    ports.
     """
     given = parse_pairs(overrides, "--override")
     try:
@@ -138,7 +148,7 @@ def command(
 
 
 def existing_nodes(root: Path, overrides: dict[str, str]) -> list[LocalNode]:
-    """The nodes in a folder of this command; none in any other folder."""
+    """Read the nodes of a folder that `cluster up` created. Any other folder gives an empty list."""
     found: list[LocalNode] = []
     while (file := root / f"node-{len(found) + 1}" / FILE).exists():
         found.append(_node(file, node_file(file), overrides))
@@ -146,7 +156,12 @@ def existing_nodes(root: Path, overrides: dict[str, str]) -> list[LocalNode]:
 
 
 def _separate_copy(cluster: Sequence[LocalNode]) -> None:
-    """A copy has the original's ports. If they are free, its nodes can reach only each other."""
+    """Check that the cluster's ports are free, and allow a copied cluster folder to start.
+
+    A copy has the same ports as the original, so its nodes would normally refuse to start in case
+    they join the original's controllers. If all the ports are free, the original is not running and
+    the nodes can reach only each other. The recorded controllers are then cleared.
+    """
     with closing(open_disk()) as disk:
         moved = {}
         for node in cluster:
@@ -154,7 +169,8 @@ def _separate_copy(cluster: Sequence[LocalNode]) -> None:
             if owned.place and owned.place.path != path and node.config.zookeeper is None:
                 moved[path] = owned._replace(place=owned.place._replace(controllers=[]))
         for listener in (each for node in cluster for each in node.config.listeners):
-            # Not by connecting: Windows takes seconds to report that a connection is refused.
+            # Test the port by listening, not by connecting. Windows takes seconds to report that a
+            # connection is refused.
             if cannot_listen(listener.host or HOST, listener.port):
                 raise Failure(
                     f"Port {listener.port} is in use, perhaps by this cluster or a copy of it.",
@@ -172,7 +188,7 @@ def _prepare(
     overrides: dict[str, str],
     zookeeper: str | None = None,
 ) -> list[LocalNode]:
-    """Read the files of the nodes that exist, write those of new ones, and format what is empty."""
+    """Load the existing nodes, write the properties of new ones, and format those that need it."""
     found = existing_nodes(root, overrides)
     if not found and (root / "meta.properties").exists():
         raise Failure(
@@ -228,7 +244,10 @@ def _prepare(
 
 
 def _secure(cluster: Sequence[LocalNode], root: Path, overrides: dict[str, str]) -> list[LocalNode]:
-    """Rewrite the nodes' files with the security settings, which hold passwords."""
+    """Add the security settings to the nodes' files, and write the admin's client settings.
+
+    The settings contain passwords, so only the owner can read the rewritten files.
+    """
     nodes = []
     for node in cluster:
         before = node_file(node.file)
@@ -241,7 +260,7 @@ def _secure(cluster: Sequence[LocalNode], root: Path, overrides: dict[str, str])
 
 
 def _escaped(value: str) -> str:
-    """A value as a properties file holds it: JSON's escapes are those of Java."""
+    """Escape a value for a properties file. Java understands the escapes that JSON uses."""
     return json.dumps(value)[1:-1]
 
 
@@ -317,7 +336,8 @@ class _Supervisor:
 
         async def await_start() -> None:
             assert process.stdout is not None
-            if await process.stdout.readline():  # a node prints once it serves
+            # A node's first line on stdout means that it is ready.
+            if await process.stdout.readline():
                 self._started.add(node_id)
                 if len(self._started) == len(self._cluster) and not stop.is_set():
                     click.echo(self._screen())

@@ -1,4 +1,7 @@
-"""`--console` of `start` and `cluster up`: the console as a child process, off the node's loop."""
+"""The `--console` option of `start` and `cluster up`.
+
+The console runs as a child process, so that it takes no time on the node's event loop.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,11 @@ def require_extra() -> None:
 
 
 def console_options(command: Command) -> Command:
-    """--console and --console-port. They add no argument to the command; see `beside`."""
+    """A decorator that adds --console and --console-port to a command.
+
+    The command gets no argument for them. The port is kept in click's context, where `beside` reads
+    it.
+    """
 
     def keep(context: click.Context, _option: click.Parameter, value: int | None) -> None:
         if value is not None and value is not False:
@@ -45,7 +52,7 @@ def console_options(command: Command) -> Command:
         type=click.IntRange(0, 65_535),
         expose_value=False,
         callback=keep,
-        help="Serve the console on this port; 0: any.",
+        help="Serve the console on this port. 0 takes any free port.",
     )(command)
     return click.option(
         "--console",
@@ -57,7 +64,7 @@ def console_options(command: Command) -> Command:
 
 
 def inside_only(server: str, variable: str) -> str:
-    """The warning for a server whose published port leads nowhere."""
+    """The warning that a server has no login, and so cannot be reached from outside the container."""
     return (
         f"warning: the {server} has no login, so it listens only inside the container. Set "
         f"{variable}=USER:PASSWORD to open it."
@@ -68,10 +75,11 @@ def inside_only(server: str, variable: str) -> str:
 async def beside(
     bootstrap: str, client_config: Path | None, registry_url: str | None, *, exposed: bool = False
 ) -> AsyncIterator[None]:
-    """Run the console during the block, if the command's options ask for it.
+    """Run the console during the `async with` block, if the command's options ask for it.
 
-    A console that fails says why on stderr, and the nodes keep running. `exposed` is for a
-    container: with a login, the console listens on every address.
+    If the console fails, it prints the reason on stderr and the nodes keep running. `client_config`
+    is the admin's properties file of a secured cluster. `exposed` is True in a container. The
+    console then listens on every address, provided that it has a login.
     """
     context = click.get_current_context(silent=True)
     port = None if context is None else context.meta.get("barnabas.console")
@@ -94,7 +102,8 @@ async def beside(
         arguments.append("--host=0.0.0.0")
     elif exposed:
         click.echo(inside_only("console", LOGIN), err=True)
-    if client_config is not None:  # it acts as the admin, so it needs the admin's password
+    # The console acts as the admin user, so its users must give the admin's password.
+    if client_config is not None:
         arguments += ["--command-config", str(client_config)]
         login = parse_jaas(load_properties(str(client_config))["sasl.jaas.config"]).options
         variables[LOGIN] = f"{login['username']}:{login['password']}"

@@ -14,15 +14,19 @@ import click
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.options import examples
 
-#: Says where the node's health is served. Each container has its own, empty at each start.
+#: The file from which the health check learns the address of the node's metrics port. It may hold
+#: `STARTING` or `NO_NODE` instead. /dev/shm is private to each container, and empty at its start.
 STATE_FILE: Final = Path("/dev/shm/barnabas-health")
 STARTING: Final = "starting"
 NO_NODE: Final = "none"
-#: Set by the image. Elsewhere the images' paths belong to the host, and are left alone.
+#: The environment variable that Barnabas's image sets. Without it, paths such as /opt/kafka belong
+#: to the host and are left alone.
 IN_IMAGE: Final = "BARNABAS_IN_IMAGE"
-#: In click's `meta`: the variables set no config of Kafka.
+#: A key in click's `Context.meta`. If it is set, Kafka's configs come only from the properties
+#: file, and not from environment variables.
 FILE_ONLY: Final = "barnabas.file_only"
-#: A path that only makes sense from `/`, where three of the four images run their commands.
+#: Matches a relative path that assumes the working directory `/`. Three of the four Kafka images
+#: run their commands there.
 _FROM_ROOT: Final = re.compile(r"(?<![\w/.$})-])(\./)?(opt/(kafka|bitnami)|usr/bin|etc/kafka)/")
 _OWN_FOLDER: Final = "/var/lib/barnabas"
 _PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
@@ -34,7 +38,7 @@ def in_image() -> bool:
 
 
 def record_state(state: str) -> None:
-    """Tell `barnabas container health` the address to ask, or why there is none."""
+    """Record the address that `barnabas container health` should probe, or `STARTING` or `NO_NODE`."""
     if in_image():
         with suppress(OSError):
             STATE_FILE.write_text(state, "utf-8")
@@ -42,7 +46,7 @@ def record_state(state: str) -> None:
 
 @click.group("container", epilog=examples("barnabas container run -- --registry --console"))
 def command() -> None:
-    """What the container image runs in place of the start scripts of Kafka's images."""
+    """Commands that the container image runs in place of the start scripts of Kafka's images."""
 
 
 @command.command(
@@ -52,12 +56,17 @@ def command() -> None:
 )
 @click.argument("words", nargs=-1, type=click.UNPROCESSED)
 def run(words: tuple[str, ...]) -> None:
-    """The entry point. Options go to `barnabas start --env`; anything else is a program to run."""
+    """Run the image's entry point.
+
+    If WORDS is empty or begins with an option, it is passed to `barnabas start --env`. Otherwise
+    WORDS is a program to run, with its arguments.
+    """
     if not words or words[0].startswith("-"):
         _start(*words)
         return
     record_state(NO_NODE)
-    for name in ("SIGPIPE", "SIGXFSZ"):  # Python ignores them, which a program would inherit
+    # Python ignores these signals, and the program would inherit that setting.
+    for name in ("SIGPIPE", "SIGXFSZ"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_DFL)
     try:
@@ -99,7 +108,10 @@ def _start(*options: str) -> None:
 @command.command("configure", epilog=examples("barnabas container configure server.properties"))
 @click.argument("file")
 def configure(file: str) -> None:
-    """Write the properties that the variables stand for into FILE, unless it is a mounted one."""
+    """Write the node's properties, as the environment variables define them, to FILE.
+
+    A FILE that barnabas did not write, such as a mounted one, is left unchanged.
+    """
     from barnabas.cli.common import logs
     from barnabas.cli.node.container_start import run_hooks, this_service, write_properties
 
@@ -115,14 +127,14 @@ def configure(file: str) -> None:
 @command.command("health", epilog=examples("barnabas container health"))
 @click.pass_context
 def health(context: click.Context) -> None:
-    """Ask this container's node whether it is ready. A container without a node is healthy."""
+    """Check whether this container's node is ready. A container without a node is healthy."""
     from barnabas.cli.node.health import command as ask
 
     try:
         state = STATE_FILE.read_text("utf-8")
     except OSError:
         state = NO_NODE
-        with suppress(OSError):  # the entry point may have had no time to write the file
+        with suppress(OSError):  # the entry point may not have written the file yet
             if b"barnabas\0container\0run\0" in Path("/proc/1/cmdline").read_bytes():
                 state = STARTING
     if state in (STARTING, ""):
@@ -137,7 +149,10 @@ def health(context: click.Context) -> None:
 @command.command("install", epilog=examples("barnabas container install /tmp/root"))
 @click.argument("root", type=click.Path(file_okay=False, path_type=Path))
 def install(root: Path) -> None:
-    """Make the folders and start scripts of Kafka's images below ROOT, while an image is built."""
+    """Create the folders and start scripts of Kafka's images below ROOT.
+
+    Use it while building an image.
+    """
     from barnabas.cli.node.environment import IMAGES
 
     try:

@@ -1,4 +1,9 @@
-"""What `barnabas start --env` does around a node's start, in place of the images' start scripts."""
+"""The extra steps of `barnabas start --env`, which replace the start scripts of Kafka's images.
+
+`this_service` reads the environment into a `Service`, the description of what the container should
+run. `run_hooks` and `prepare` are called before the node starts, and `after_start` once it is
+running.
+"""
 
 from __future__ import annotations
 
@@ -32,12 +37,12 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.cli")
 
 COMMAND_TIMEOUT_S: Final = 60
-#: How long topics wait for enough brokers, as in wurstmeister's image.
+#: How long the creation of a topic waits for enough brokers. wurstmeister's image waits as long.
 TOPICS_WAIT_MS: Final = 600_000
 
 
 class ThisContainer:
-    """The real `Container`."""
+    """The implementation of `Container` that uses this process's real files and shell."""
 
     @property
     def is_image(self) -> bool:
@@ -56,14 +61,14 @@ class ThisContainer:
         return os.path.exists(path)
 
     def names(self, folder: str) -> list[str]:
-        """The sorted entries of a folder; none if it cannot be read."""
+        """List a folder's entries, sorted. Returns an empty list if the folder cannot be read."""
         try:
             return sorted(os.listdir(folder))
         except OSError:
             return []
 
     def read(self, path: str) -> str:
-        """A small text file. Raises `Failure`."""
+        """Read a small text file. Raises `Failure`."""
         try:
             return read_text(path, fallback="latin-1")
         except Failure as error:
@@ -71,7 +76,7 @@ class ThisContainer:
             raise refusal(error.message, hint) from None
 
     def mount_of(self, path: str) -> str:
-        """The mount point under which a path lies; `/` if it is on no volume."""
+        """The mount point that contains `path`, or `/` if the path is not on a volume."""
         above = (each for each in self._mounts if f"{path}/".startswith(f"{each}/"))
         return max(above, key=len, default="/")
 
@@ -84,7 +89,10 @@ class ThisContainer:
         return []
 
     def output(self, variable: str, command: str) -> str:
-        """What the shell command in a variable prints. Raises `Failure`."""
+        """Run the shell command from an environment variable, and return its output.
+
+        Raises `Failure`, naming `variable`, if the command fails, times out or prints nothing.
+        """
         try:
             done = subprocess.run(
                 ["bash", "-c", command],
@@ -101,18 +109,24 @@ class ThisContainer:
 
 
 def this_service(file: Mapping[str, str] | None, *, file_only: bool = False) -> Service:
-    """The service of this process' environment. Logs what is ignored, and raises `Failure`."""
+    """Build the `Service` from this process's environment, and log its warnings.
+
+    Ignored variables are logged too. The arguments are those of `read_service`. Raises `Failure`.
+    """
     data = os.path.abspath(DEFAULT_DATA)
     service = read_service(os.environ, ThisContainer(), data, file, file_only=file_only)
     if service.ignored:
-        log.info("nothing here reads %s", ", ".join(service.ignored))
+        log.info("these variables are ignored: %s", ", ".join(service.ignored))
     for warning in service.warnings:
         log.warning("%s", warning)
     return service
 
 
 def write_properties(path: str, properties: Mapping[str, str]) -> bool:
-    """Write a file for scripts, unless the user has put one there. Raises `OSError`."""
+    """Write a properties file for scripts to read, unless the user has provided a file at `path`.
+
+    Returns whether the file was written. Raises `OSError`.
+    """
     file = Path(path)
     if file.exists() and not file.read_bytes().startswith(f"#{WRITTEN}".encode()):
         return False
@@ -121,9 +135,10 @@ def write_properties(path: str, properties: Mapping[str, str]) -> bool:
 
 
 def run_hooks(service: Service) -> None:
-    """Write the clients' files, and run the service's own scripts. Raises `Failure`."""
+    """Write the properties files for clients, and run the service's init scripts. Raises `Failure`."""
     for path, properties in service.client_files.items() if in_image() else ():
-        with suppress(OSError):  # the node does not need them, and its files may be read-only
+        # The node does not need these files, and the file system may be read-only.
+        with suppress(OSError):
             write_properties(path, properties)
     for hooks in service.hooks:
         if not (hooks.done_file and os.path.exists(hooks.done_file)):
@@ -142,7 +157,9 @@ def _run(hooks: Hooks, service: Service) -> None:
         exported = _run_command(command, service.variables)
         if hooks.sets_jvm_options and exported:
             service.variables = exported
-    if in_image():  # only the edits count, since a mounted file lacks what the variables set
+    # Apply only what the scripts changed in the file. A mounted file lacks the configs that the
+    # variables set, so it cannot replace the properties.
+    if in_image():
         after = load_properties(hooks.config_file)
         for name in before.keys() - after.keys():
             service.properties.pop(name, None)
@@ -150,12 +167,16 @@ def _run(hooks: Hooks, service: Service) -> None:
     if hooks.sets_jvm_options:
         jvm.apply(service, ThisContainer())
     if hooks.done_file:
-        with suppress(PermissionError):  # only the log directory below it may be ours
+        # This user may be able to write only to the log directory, and not to its parent.
+        with suppress(PermissionError):
             Path(hooks.done_file).touch()
 
 
 def _run_command(command: str, variables: Mapping[str, str]) -> dict[str, str]:
-    """Run it in bash. Returns the variables at its end; none if it has replaced the shell."""
+    """Run a command in bash, and return the shell's environment variables at its exit.
+
+    The result is empty if the command has replaced the shell with `exec`.
+    """
     with tempfile.NamedTemporaryFile(dir="/dev/shm" if in_image() else None) as file:
         save = shlex.quote(f"env -0 > {shlex.quote(file.name)}")
         words = ["bash", "-c", f"trap {save} EXIT; {command}"]
@@ -166,9 +187,11 @@ def _run_command(command: str, variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def prepare(service: Service, properties: dict[str, str]) -> bool:
-    """Do what must come before the node: find its id, and give a new cluster its users.
+    """Do the work that must be done before the node starts.
 
-    Returns False if a signal has stopped it. Raises `Failure`.
+    On ZooKeeper, a broker without an id gets one in `properties`. A new cluster gets its first
+    SCRAM users and its initial controllers. Returns False if a signal interrupted the work. Raises
+    `Failure`.
     """
     from barnabas.server.config import support
     from barnabas.server.config.broker import BrokerConfig
@@ -202,7 +225,11 @@ def _has_id(properties: Mapping[str, str]) -> bool:
 
 
 def stored_id(properties: Mapping[str, str]) -> dict[str, str]:
-    """For a broker without a configured id, the one that it was given at its first start."""
+    """The `broker.id` and `node.id` that a broker without a configured id got at its first start.
+
+    They are read from `meta.properties`. The result is empty if an id is configured or none is
+    stored.
+    """
     paths = (properties.get("log.dirs") or properties.get("log.dir", "")).split(",")
     for path in () if _has_id(properties) else paths:
         if os.path.exists(meta := f"{path.strip()}/meta.properties"):
@@ -214,7 +241,11 @@ def stored_id(properties: Mapping[str, str]) -> dict[str, str]:
 
 
 def _need_writable(directory: Path) -> None:
-    """Bitnami's image runs as 1001 and wurstmeister's as root, and their volumes belong to those."""
+    """Raise `Failure` if this process cannot write to a directory because another user owns it.
+
+    Bitnami's image runs as user 1001 and wurstmeister's as root, so volumes that they have used
+    belong to those users.
+    """
     user = Path("/proc/self").stat().st_uid if os.path.exists("/proc/self") else None
     folder = next(each for each in (directory, *directory.parents) if os.path.exists(each))
     inside = [folder / name for name in (".lock", "meta.properties") if folder == directory]
@@ -250,7 +281,8 @@ def _format(service: Service, config: BrokerConfig) -> None:
     from barnabas.server.storage.formatting import parse_voters
 
     homes = [Path(each) for each in (*config.log_dirs, config.metadata_log_dir)]
-    # Anything but empty directories is for the node to judge: it may be a disk that is not mounted.
+    # Format only directories without a node's files. The node checks any other case itself, because
+    # the cause may be a disk that is not mounted.
     if any(re.search(r"^meta\.|-\d+$", each.name) for home in homes for each in home.glob("*")):
         return
     voters = None
@@ -269,7 +301,7 @@ def _format(service: Service, config: BrokerConfig) -> None:
 
 
 async def after_start(service: Service, node: Node) -> None:
-    """Create the service's topics, and say if its passwords are not the cluster's."""
+    """Warn if the service's SCRAM passwords differ from the cluster's, and create its topics."""
     if "broker" not in node.config.process_roles:
         return
     await _compare_passwords(service, node)
@@ -316,7 +348,8 @@ async def _create_topics(service: Service, node: Node) -> None:
     def exists(name: str) -> bool:
         return name in context.image.topics.by_name
 
-    # Fewest replicas first, so that a topic that waits for brokers holds up no other.
+    # Create the topics with the fewest replicas first, so that a topic that waits for more brokers
+    # does not delay the others.
     for name, partitions, replicas, policy in sorted(service.topics, key=lambda t: t.replicas):
         if exists(name):
             continue

@@ -1,4 +1,4 @@
-"""What the images' brokers get from ZooKeeper before they start: an id, and the first users."""
+"""Prepares a container's broker on ZooKeeper: generates its id, and creates the first users."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from barnabas.server.storage.directories import new_id
 from barnabas.wire import uuids
 from barnabas.wire.message import Message
 
-#: As in Kafka, each generated id raises the version of this znode.
+#: The znode from whose version broker ids are generated, as in Kafka. Each new id increments it.
 SEQUENCE: Final = "/brokers/seqid"
 
 
@@ -39,9 +39,10 @@ def prepare_broker(
     *,
     needs_id: bool,
 ) -> bool:
-    """Put a generated `broker.id` into `properties`, and found a new cluster with `users`.
+    """Generate a `broker.id` in `properties` if `needs_id`, and create a new cluster with `users`.
 
-    Returns False if a signal has stopped it. Raises `Failure`.
+    A broker that already has data needs neither. Returns False if a signal interrupted the work.
+    Raises `Failure`.
     """
     reserved = properties.get("reserved.broker.max.id", "1000").strip()
     if not reserved.isdecimal():
@@ -51,7 +52,9 @@ def prepare_broker(
     async def work(ports: Ports) -> None:
         stored = (LogDirectory(ports.disk, path).read_meta() for path in config.log_dirs)
         if any(stored):
-            return  # its cluster exists; if ZooKeeper has lost it, the node says so
+            # The broker has run before, so its cluster exists. If ZooKeeper has lost that cluster,
+            # the node reports it at its start.
+            return
         assert config.zookeeper is not None
         tree = Tree(open_client(config.zookeeper), config.zookeeper, ports.clock)
         try:
@@ -86,6 +89,7 @@ def prepare_broker(
 async def _found(
     tree: Tree, ports: Ports, config: BrokerConfig, service: Service, users: Sequence[Message]
 ) -> None:
+    """Create a cluster in ZooKeeper with these users, unless ZooKeeper already holds one."""
     if await metadata_log.read_cluster_id(tree) is None:
         records = with_cluster_min_isr(bootstrap_records(), config.get_int("min.insync.replicas"))
         await metadata_log.found_cluster(
@@ -98,11 +102,13 @@ async def _found(
 
 async def _next_id(tree: Tree, reserved: int) -> int:
     if await metadata_log.read_cluster_id(tree) and not await tree.get(metadata_log.HEAD):
-        return reserved + 1  # the node refuses a cluster of Apache Kafka, which must stay unchanged
+        # ZooKeeper holds an Apache Kafka cluster, whose znodes must not be changed. Any id will do,
+        # because the node will refuse to start.
+        return reserved + 1
     await tree.ensure([SEQUENCE])
     while True:
         version = (await tree.need(SEQUENCE)).version
-        with suppress(Rejected):  # another broker has taken this one
+        with suppress(Rejected):  # another broker has taken this id first
             await tree.multi(SetData(SEQUENCE, b"", version))
             if str(reserved + version + 1) not in await tree.children(BROKER_IDS):
                 return reserved + version + 1

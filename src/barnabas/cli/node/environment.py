@@ -1,7 +1,8 @@
-"""From a container's variables, files and volumes to the service that it runs. Pure.
+"""Works out what a container should run from its variables, files and volumes. Pure.
 
-The tables in `images/` say what each image's start script does. This module applies them in order,
-and adds what all of them leave to Kafka.
+The result is a `Service` (`images/image.py`). Each module in `images/` reproduces the start script
+of one Kafka image. This module applies them in order, and then adds the behaviour that all the
+images get from Kafka itself.
 """
 
 from __future__ import annotations
@@ -17,19 +18,23 @@ from barnabas.security.layers import merged
 from barnabas.server.config import own
 from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
 
-#: In the order in which their volumes and files are preferred.
+#: The four Kafka images. If volumes of several are mounted, the earliest image's is used. For
+#: mounted config files, the order is reversed.
 IMAGES: Final = (confluent.IMAGE, bitnami.IMAGE, wurstmeister.IMAGE, apache.IMAGE)
-#: The first line of a properties file that a start has written. It is not the user's.
+#: The first line of a properties file that Barnabas wrote. It distinguishes such a file from one
+#: that the user has mounted.
 WRITTEN: Final = "Written by barnabas at the container's start."
 
 _CLUSTER_IDS: Final = ("CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID")
 _UNUSED: Final = frozenset().union(*(image.unused for image in IMAGES))
 _NOT_CONFIGS: Final = _UNUSED.union(*(image.variables for image in IMAGES))
-#: Also not configs: Bitnami's, and what Kubernetes sets for a service called kafka.
+#: Further KAFKA_* names that do not map directly to a config: Bitnami's variables, and those that
+#: Kubernetes sets for a service called kafka.
 _NOT_PLAIN: Final = re.compile(
     r"KAFKA_(CFG_.*|TLS_.*_CLIENT_AUTH|PORT_\d.*|SERVICE_(HOST|PORT).*|)"
 )
-#: Compose passes a variable that is not set on the host as an empty one.
+#: Configs whose empty value counts as not set. Compose passes an empty value for a variable that is
+#: not set on the host.
 _UNSET_IF_EMPTY: Final = (
     "advertised.listeners",
     "broker.id",
@@ -39,7 +44,7 @@ _UNSET_IF_EMPTY: Final = (
     "process.roles",
     "zookeeper.connect",
 )
-#: Configs that Kafka 4 has under other names.
+#: Configs of older Kafka releases, each with the configs that replace it in Kafka 4.
 _SUCCESSORS: Final = {
     "delegation.token.master.key": ("delegation.token.secret.key",),
     "log.message.timestamp.difference.max.ms": (
@@ -60,10 +65,11 @@ def read_service(
     *,
     file_only: bool = False,
 ) -> Service:
-    """What the container is to run. Raises `Failure` for what cannot be honoured.
+    """Work out the `Service` that the container should run.
 
-    The variables override `file`, or else a mounted file. With `file_only` they set no config of
-    Kafka, as for `kafka-server-start.sh FILE`.
+    The variables override the properties in `file`. If `file` is None, a mounted file takes its
+    place. With `file_only`, the variables set none of Kafka's configs, as with
+    `kafka-server-start.sh FILE`. Raises `Failure` for a setting that cannot be honoured.
     """
     service = Service(dict(variables))
     service.ignored = sorted(_UNUSED & variables.keys())
@@ -90,7 +96,8 @@ def read_service(
         service.properties = {**file, **ours}
         _to_kafka_4(service)
     if file_only or not any(each.sets_jvm_options for each in service.hooks):
-        jvm.apply(service, container)  # otherwise after the hook, which may write the JAAS file
+        # Otherwise this is done after the hook has run, because the hook may write the JAAS file.
+        jvm.apply(service, container)
     if "log.dirs" not in service.properties:
         service.properties["log.dirs"] = _data(service, container, default_data)
     _join_cluster(service, container)
@@ -109,7 +116,10 @@ def _mounted_file(container: Container) -> tuple[str | None, dict[str, str]]:
 
 
 def _to_kafka_4(service: Service) -> None:
-    """Most images hold an older Kafka, where these settings have an effect."""
+    """Translate, drop or refuse the settings of older Kafka releases.
+
+    Most images contain an older Kafka, in which these settings have an effect.
+    """
     properties = service.properties
     for name in _UNSET_IF_EMPTY:
         if not properties.get(name, "").strip():
@@ -136,16 +146,18 @@ def _to_kafka_4(service: Service) -> None:
 
 
 def _data(service: Service, container: Container, default: str) -> str:
-    """The log directory that holds data, else the one on the service's volume, else our own.
+    """Choose the log directory for a service that does not set `log.dirs`.
 
-    Most images set `log.dirs` themselves, so their volumes win over `log.dir`.
+    A known directory that already holds data comes first, then a directory on a mounted volume,
+    then the default. Most images set `log.dirs` themselves, so their volumes take precedence over
+    `log.dir`.
     """
     named = service.properties.get("log.dir")
     default = named or default
     if not container.is_image or container.exists(f"{default}/meta.properties"):
         return default
     if not named and container.mount_of(_OWN_DATA).startswith(_OWN_VOLUME):
-        default = _OWN_DATA  # the service may have another working directory
+        default = _OWN_DATA  # not ./data, because the service may have another working directory
     places = {
         path.format(hostname=container.hostname): volumes
         for image in IMAGES
@@ -161,7 +173,10 @@ def _data(service: Service, container: Container, default: str) -> str:
 
 
 def _former_directory(service: Service, container: Container) -> str | None:
-    """wurstmeister's directory is named after the host, and each new container has another name."""
+    """Find this broker's data from an earlier container on wurstmeister's volume, by the broker id.
+
+    That image names the log directory after the host, and each new container has a new host name.
+    """
     folders = [f"{wurstmeister.VOLUME}/{name}" for name in container.names(wurstmeister.VOLUME)]
     used = [each for each in folders if container.exists(f"{each}/meta.properties")]
     own_id = re.escape(service.properties.get("broker.id", "-1").strip())
@@ -178,6 +193,7 @@ def _former_directory(service: Service, container: Container) -> str | None:
 
 
 def _join_cluster(service: Service, container: Container) -> None:
+    """Choose the cluster id, and set how long a node on ZooKeeper waits for the other containers."""
     properties = service.properties
     service.cluster_id = next(filter(None, (service.get(n).strip() for n in _CLUSTER_IDS)), None)
     if "process.roles" in properties:
@@ -188,5 +204,6 @@ def _join_cluster(service: Service, container: Container) -> None:
             service.cluster_id = service.cluster_id or apache.DEFAULT_CLUSTER_ID
     elif "zookeeper.connect" in properties:
         confluent.wait_for_zookeeper(service)
-        # Internal topics have 3 replicas in Confluent's image and 1 in the others.
+        # Internal topics have 3 replicas in Confluent's image and 1 in the others. To suit both,
+        # wait a while for three brokers and then use as many as there are.
         properties.setdefault(own.INTERNAL_TOPICS_WAIT_MS, _BROKERS_WAIT_MS)

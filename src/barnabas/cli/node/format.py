@@ -43,36 +43,58 @@ from barnabas.wire.messages.voters_record import VotersRecord
         "barnabas format --config server.properties --feature share.version=0 --ignore-formatted",
     ),
 )
-@click.option("--config", type=click.Path(exists=True, dir_okay=False), help="A server.properties.")
+@click.option(
+    "--config", type=click.Path(exists=True, dir_okay=False), help="The node's server.properties."
+)
 @click.option(
     "--data",
     type=click.Path(file_okay=False),
-    help=f"Where the data goes. Default: log.dirs of the file, else {DEFAULT_DATA}.",
+    help=f"The data directory. Default: log.dirs of --config, else {DEFAULT_DATA}.",
 )
 @click.option(
     "--cluster-id",
     "-t",
     metavar="ID",
-    help="Default: that of directories formatted before, else a new one.",
+    help="The cluster's id. Default: the id in directories that are already formatted, else a "
+    "new one.",
 )
-@click.option("--ignore-formatted", "-g", is_flag=True, help="Leave formatted directories alone.")
-@click.option("--release-version", "-r", "release", metavar="RELEASE", help="Default: 4.4.")
 @click.option(
-    "--feature", "-f", "features", multiple=True, metavar="NAME=LEVEL", help="Repeatable."
+    "--ignore-formatted", "-g", is_flag=True, help="Skip directories that are already formatted."
 )
-@click.option("--standalone", "-s", "alone", is_flag=True, help="A dynamic quorum of this node.")
+@click.option(
+    "--release-version",
+    "-r",
+    "release",
+    metavar="RELEASE",
+    help="Use the feature levels of this Kafka release. Default: 4.4.",
+)
+@click.option(
+    "--feature",
+    "-f",
+    "features",
+    multiple=True,
+    metavar="NAME=LEVEL",
+    help="Set the level of one feature. Repeatable.",
+)
+@click.option(
+    "--standalone",
+    "-s",
+    "alone",
+    is_flag=True,
+    help="Create a dynamic quorum with this node as its only voter.",
+)
 @click.option(
     "--initial-controllers",
     "-I",
     metavar="ID@HOST:PORT:DIRECTORY,...",
-    help="A dynamic quorum of these voters; give every one of them the same list.",
+    help="Create a dynamic quorum of these voters. Give each of them the same list.",
 )
 @click.option(
     "--no-initial-controllers",
     "-N",
     "joining",
     is_flag=True,
-    help="This node joins a dynamic quorum that exists.",
+    help="Format a node that will join an existing dynamic quorum.",
 )
 @click.option(
     "--add-scram",
@@ -80,7 +102,8 @@ from barnabas.wire.messages.voters_record import VotersRecord
     "scram",
     multiple=True,
     metavar="SCRAM-SHA-256=[name=NAME,password=PASSWORD]",
-    help="A first user; give every controller the same. Repeatable.",
+    help="Create a SCRAM user in the new cluster. Give every controller the same users. "
+    "Repeatable.",
 )
 def command(
     config: str | None,
@@ -96,10 +119,10 @@ def command(
 ) -> None:
     """Format the directories of a node before its first start, as Kafka's storage tool does.
 
-    A single node formats empty directories itself when it starts. The nodes of a cluster are
-    formatted with one --cluster-id. With controller.quorum.voters in the configuration the quorum is
-    static. Otherwise the voters are in the metadata log (kraft.version 1): name the first ones with
-    --standalone or --initial-controllers.
+    A single node formats empty directories itself when it starts. All nodes of a cluster must be
+    formatted with the same --cluster-id. If the configuration sets controller.quorum.voters, the
+    quorum is static. Otherwise it is dynamic, with the voters in the metadata log (kraft.version
+    1). Name its first voters with --standalone or --initial-controllers.
     """
     cluster_id, levels = check_and_format(
         config,
@@ -132,7 +155,10 @@ def check_and_format(
     scram: tuple[str, ...],
     on_formatted: Callable[[Formatted], None],
 ) -> tuple[str, Mapping[str, int]]:
-    """Format as the command's options say. Returns the cluster id and the feature levels."""
+    """Validate the options of `barnabas format`, and format the directories.
+
+    Returns the cluster id and the feature levels. Raises `Failure`.
+    """
     node = _config(config, data)
     if node.zookeeper is not None:
         raise Failure(
@@ -146,7 +172,8 @@ def check_and_format(
         raise Failure(
             "controller.quorum.voters makes the quorum a static one.",
             Exit.USAGE,
-            "Take it out of the configuration, or leave --standalone and --initial-controllers.",
+            "Take it out of the configuration, or leave out --standalone, --initial-controllers "
+            "and --no-initial-controllers.",
         )
     if sum(choices) > 1:
         raise Failure(
@@ -250,7 +277,10 @@ def _credentials(texts: Sequence[str], levels: Mapping[str, int]) -> list[Messag
 def _voters(
     config: BrokerConfig, alone: bool, initial: str | None, joining: bool
 ) -> VotersRecord | None:
-    """The first voters of a dynamic quorum; None for a static one, and for a node that joins."""
+    """The initial voters of a dynamic quorum.
+
+    Returns None if the quorum is static, or if this node joins an existing quorum.
+    """
     is_controller = "controller" in config.process_roles
     if (alone or initial is not None) and not is_controller:
         raise Failure(

@@ -1,4 +1,4 @@
-"""`barnabas health`: for container engines and scripts that can only run a command."""
+"""`barnabas health`: a node's HTTP health checks, for engines and scripts that run commands."""
 
 from __future__ import annotations
 
@@ -44,36 +44,40 @@ _CAN_STOP = _Probe("/can-stop", "safe to stop")
     default=DEFAULT,
     show_default=True,
     metavar="HOST:PORT",
-    help="The node's --metrics-port.",
+    help="The address of the node's metrics listener (its --metrics-port).",
 )
-@click.option("--live", is_flag=True, help="Ask whether it is alive, not whether it is ready.")
+@click.option("--live", is_flag=True, help="Check that the node is alive, instead of ready.")
 @click.option(
-    "--in-sync", is_flag=True, help="Ask whether it is ready and its replicas are in sync."
+    "--in-sync", is_flag=True, help="Check that the node is ready and its replicas are in sync."
 )
 @click.option(
-    "--can-stop", is_flag=True, help="Ask whether all other brokers are up, with replicas in sync."
+    "--can-stop",
+    is_flag=True,
+    help="Check that the node is safe to stop: the other brokers are up, and their replicas "
+    "are in sync.",
 )
 @click.option(
     "--wait",
     type=click.IntRange(0),
     default=0,
     metavar="SECONDS",
-    help="Keep asking for this long, until it is.",
+    help="Repeat the check for up to this long, until it passes.",
 )
 @click.option(
     "--ca-file",
     type=click.Path(exists=True, dir_okay=False),
     envvar="BARNABAS_HEALTH_CA_FILE",
     show_envvar=True,
-    help="Use TLS, and trust this CA: for a node with barnabas.metrics.tls=true.",
+    help="Use TLS, and trust this CA. Needed for a node with barnabas.metrics.tls=true.",
 )
 def command(
     address: str, live: bool, in_sync: bool, can_stop: bool, wait: int, ca_file: str | None
 ) -> None:
     """Ask a node whether it is ready (or alive, in sync, safe to stop) and print its response.
 
-    The node must have been started with --metrics-port. Exit code 0: it is; 1: it is not; 3: no
-    response. With --can-stop, a port that refuses connections ends --wait at once.
+    The node must have been started with --metrics-port. The exit code is 0 if the check passes, 1
+    if it fails, and 3 if the node does not respond. With --can-stop, --wait ends immediately if the
+    port refuses connections.
     """
     asked = [each for each, on in ((_LIVE, live), (_IN_SYNC, in_sync), (_CAN_STOP, can_stop)) if on]
     if len(asked) > 1:
@@ -111,7 +115,10 @@ def _connection(address: str, ca_file: str | None) -> HTTPConnection:
 
 
 async def _poll(connection: HTTPConnection, probe: _Probe, wait_s: int) -> tuple[int, str]:
-    """The first status that waiting cannot change, or else the last one, with its body."""
+    """Repeat the probe for up to `wait_s` while the node responds with 503 or cannot be reached.
+
+    Returns the last response's status and body, or raises the last connection error.
+    """
     clock = HostClock(asyncio.get_running_loop())
     deadline_ms = clock.monotonic_ms() + 1000 * wait_s
     while True:

@@ -1,4 +1,4 @@
-"""From the options of `barnabas start` to a node's properties. Pure."""
+"""Builds a node's properties from its file and the options of `barnabas start`. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _EVERYWHERE = frozenset({"0.0.0.0", "::", "*"})
 
 
 class StartOptions(NamedTuple):
-    """The command line's options; None for those not given. `data` is absolute."""
+    """The options of `barnabas start`. An option that was not given is None. `data` is absolute."""
 
     data: str | None
     host: str | None
@@ -30,7 +30,11 @@ class StartOptions(NamedTuple):
 def node_properties(
     file: Mapping[str, str] | None, options: StartOptions, default_data: str
 ) -> dict[str, str]:
-    """The properties of the node: the file (or defaults), then options, then overrides."""
+    """Combine the file, the options and `--override` into the node's properties, in that order.
+
+    A file that does not configure a cluster (`is_partial`) is completed with the defaults for a
+    single node.
+    """
     properties = dict(file or {})
     if is_partial(properties):
         properties = _with_defaults(properties, options, default_data)
@@ -55,7 +59,10 @@ def node_properties(
 
 
 def _point_at_own_controller(properties: dict[str, str]) -> None:
-    """A node without a configured quorum is its only voter, at its controller's address."""
+    """Set the quorum's bootstrap server to the node's own controller listener.
+
+    This makes a node without a configured quorum its only voter.
+    """
     name = properties["controller.listener.names"].partition(",")[0].strip().upper()
     for entry in _entries(properties):
         listener, _, address = entry.partition("://")
@@ -65,13 +72,13 @@ def _point_at_own_controller(properties: dict[str, str]) -> None:
 
 
 def is_partial(file: Mapping[str, str]) -> bool:
-    """Whether the properties give the node no place in a cluster, so that defaults apply."""
+    """Whether the file sets no roles, quorum or ZooKeeper, so that the single-node defaults apply."""
     placing = ("process.roles", "controller.quorum.", "controller.listener.", "zookeeper.connect")
     return not any(name.startswith(placing) for name in file)
 
 
 def _with_defaults(file: dict[str, str], options: StartOptions, data: str) -> dict[str, str]:
-    """The properties of a single node, with those of the file on top."""
+    """The default properties of a single node, overridden by those in `file`."""
     port = options.port
     if port is None:
         listed = "".join(_entries(file)[:1]).rpartition(":")[2]
@@ -79,7 +86,7 @@ def _with_defaults(file: dict[str, str], options: StartOptions, data: str) -> di
     beside = port - 1 if port == 65_535 else port + 1
     while port and f":{beside}" in file.get("listeners", ""):
         beside += 1
-    # The controller stays on loopback, whatever host the clients are offered.
+    # The controller listens only on loopback, whichever host the client listener uses.
     defaults = default_properties(
         data, host=DEFAULT_HOST, port=port, controller_port=beside if port else 0
     )
@@ -97,9 +104,10 @@ def _with_defaults(file: dict[str, str], options: StartOptions, data: str) -> di
 
 
 def _advertised(properties: Mapping[str, str], options: StartOptions) -> str:
-    """The advertised listeners of a file, after its client listener has moved.
+    """The file's `advertised.listeners`, adjusted for `--host` and `--port`.
 
-    A host or port that differed from the listener's belongs to a proxy or a port mapping, and stays.
+    An advertised host or port that differed from the listener's belongs to a proxy or a port
+    mapping, so it is kept.
     """
     prefix = f"{_client_listener(properties)}://"
     old = next((entry for entry in _entries(properties) if entry.upper().startswith(prefix)), "")
@@ -117,15 +125,17 @@ def _advertised(properties: Mapping[str, str], options: StartOptions) -> str:
 
 
 def for_container(properties: Mapping[str, str], options: StartOptions) -> StartOptions:
-    """The options of a node with these properties from the environment."""
+    """Apply `everywhere` to the options if the environment configures no cluster and no listeners."""
     return (
         everywhere(options) if is_partial(properties) and "listeners" not in properties else options
     )
 
 
 def everywhere(options: StartOptions) -> StartOptions:
-    """For an unconfigured container: listen on every address and advertise the mapped port on
-    localhost, as Kafka's image does."""
+    """Adjust the options for a container without configuration.
+
+    As in Kafka's image, the node listens on every address, and advertises its port on localhost.
+    """
     port = DEFAULT_PORT if options.port is None else options.port
     return options._replace(
         host=options.host or "0.0.0.0",
@@ -147,9 +157,10 @@ def _client_listener(properties: Mapping[str, str]) -> str:
 
 
 def _literal(host: str) -> str:
-    """A host as listeners spell it; empty for every address of the machine.
+    """Format a host for `listeners`. A wildcard address such as 0.0.0.0 becomes the empty host.
 
-    Kafka would advertise 0.0.0.0. An empty host advertises the address that the client reached.
+    Kafka would advertise 0.0.0.0 literally. With an empty host, the node advertises the address
+    that the client connected to.
     """
     if host in _EVERYWHERE:
         return ""
@@ -157,7 +168,7 @@ def _literal(host: str) -> str:
 
 
 def _moved(properties: Mapping[str, str], options: StartOptions) -> str:
-    """The listeners of a file, the first one for clients moved to the host and port asked for."""
+    """The file's `listeners`, with `--host` and `--port` applied to the first client listener."""
     name = _client_listener(properties)
     moved: list[str] = []
     for entry in _entries(properties):

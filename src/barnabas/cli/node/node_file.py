@@ -1,7 +1,8 @@
-"""Reads a node's `server.properties`, so that a folder of `barnabas cluster up` is self-contained.
+"""Reads a node's `server.properties`, and corrects its paths if its folder was copied or moved.
 
-Such a folder has `node-N/server.properties` and `node-N/data`. The file has absolute paths, as Kafka's
-tools need them. In a copy of the folder they would lead to the original's data.
+A folder of `barnabas cluster up` has `node-N/server.properties` and `node-N/data`. The file has
+absolute paths, because Kafka's tools need them. In a copy of the folder, those paths would point to
+the original's data.
 """
 
 from __future__ import annotations
@@ -17,14 +18,18 @@ from barnabas.server.config.own import AUTO_CREATE_WAIT_MS
 
 log = logging.getLogger("barnabas.cli")
 
-#: A path of Windows with a single backslash. `C:\kafka\data` is read as `C:kafkadata`.
+#: Matches a Windows path with an unescaped backslash. `C:\kafka\data` is read as `C:kafkadata`.
 _LOST_BACKSLASH: Final = re.compile(
     r"(?m)^[ \t]*([\w.]+\.(?:dirs?|location))[ \t]*=(?:.*[^\\\r\n])?(?:\\\\)*\\(?!u[\da-fA-F]{4})\w"
 )
 
 
 def node_file(file: Path) -> dict[str, str]:
-    """The properties. If `cluster up` wrote them, paths in its folder lead to where that is now."""
+    """Read a node's properties. Raises `Failure`.
+
+    If `cluster up` wrote the file, paths inside the cluster's folder are changed to the folder's
+    current location.
+    """
     text = read_text(str(file), Exit.CANNOT_START, "latin-1")
     for name in _LOST_BACKSLASH.findall(text):
         log.warning("%s: a backslash in %s is an escape; write the path with /", file, name)
@@ -34,7 +39,7 @@ def node_file(file: Path) -> dict[str, str]:
     if not generated or written.parts[-2:] != (home.name, "data") or not written.is_absolute():
         return properties
     if written.exists() and not (home / "data").exists():
-        return properties  # the operator has moved only the data
+        return properties  # the operator has moved the file, but left the data where it was
     former = re.compile(rf"(^|,|^file://){re.escape(str(written.parent.parent))}(?=/)")
     return {
         name: former.sub(lambda found: f"{found[1]}{home.parent}", value)

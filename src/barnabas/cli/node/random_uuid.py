@@ -17,5 +17,5 @@ from barnabas.wire import uuids
     ),
 )
 def command() -> None:
-    """Print a new random id, as a cluster or a directory may have it."""
+    """Print a new random id, for use as a cluster id or a directory id."""
     click.echo(uuids.to_text(new_id(HostRandom().bytes)))

@@ -1,4 +1,4 @@
-"""`barnabas recover-metadata`: let stopped brokers go on from metadata that was restored."""
+"""`barnabas recover-metadata`: lets stopped brokers start from restored metadata."""
 
 from __future__ import annotations
 
@@ -44,16 +44,17 @@ from barnabas.server.config.zookeeper import uses_zookeeper
     "--env", "from_env", is_flag=True, help="Take KAFKA_* from the environment, as `start` does."
 )
 def command(files: tuple[str, ...], data: str | None, from_env: bool) -> None:
-    """Let stopped brokers go on from metadata that was restored from a backup.
+    """Let stopped brokers start from metadata that was restored from a backup.
 
-    Brokers refuse metadata that is older than what they have seen, in KRaft and in ZooKeeper. Stop them
-    all, run this for each, and start them. The controller then skips the producer ids and leader epochs
-    that may have been in use, and the longest log of each partition leads.
+    Brokers refuse metadata that is older than the metadata they have already seen, in KRaft and in
+    ZooKeeper. Stop all brokers, run this command for each, and start them again. The controller
+    then skips the producer ids and leader epochs that may have been used. In each partition, the
+    replica with the longest log becomes the leader.
 
-    It also lets a voter that has lost its metadata log elect one that has kept it.
+    The command also lets a voter that has lost its metadata log vote for a voter that still has it.
 
-    Changes of topics, configs, users and ACLs since the backup stay lost. No records are deleted:
-    partitions that the restored metadata does not know are kept in directories that end in -stray.
+    Changes to topics, configs, users and ACLs since the backup are lost. No records are deleted.
+    Partitions that the restored metadata does not know are kept in directories that end in -stray.
     """
     from barnabas.server.config.values import ConfigError
     from barnabas.server.log.directory import BadDirectory

@@ -1,4 +1,4 @@
-"""`--registry` of `start` and `cluster up`: the schema registry as a child process."""
+"""The `--registry` option of `start` and `cluster up`: runs the registry as a child process."""
 
 from __future__ import annotations
 
@@ -38,7 +38,11 @@ def require_extra() -> None:
 
 
 def registry_options(command: Command) -> Command:
-    """--registry and --registry-port. They add no argument to the command; see `with_registry`."""
+    """A decorator that adds --registry and --registry-port to a command.
+
+    The command gets no argument for them. The port is kept in click's context, where
+    `with_registry` reads it.
+    """
 
     def keep(context: click.Context, _option: click.Parameter, value: int | None) -> None:
         if value is not None and value is not False:
@@ -51,7 +55,7 @@ def registry_options(command: Command) -> Command:
         type=click.IntRange(0, 65_535),
         expose_value=False,
         callback=keep,
-        help="Serve the schema registry on this port; 0: any.",
+        help="Serve the schema registry on this port. 0 takes any free port.",
     )(command)
     return click.option(
         "--registry",
@@ -75,11 +79,14 @@ def _cannot_listen(host: str, port: int) -> str | None:
 async def with_registry(
     bootstrap: str, client_config: Path | None, node: BrokerConfig, *, exposed: bool = False
 ) -> AsyncIterator[str | None]:
-    """Run the registry during the block if the command's options ask for it, and yield its URL.
+    """Run the registry during the `async with` block, if the command's options ask for it.
 
-    `client_config` is the admin's file of a secured cluster. Then the registry has the node's
-    certificate, host and users. A registry that fails says why on stderr, and the nodes keep running.
-    `exposed` is for a container: with a login, the registry listens on every address.
+    Yields the registry's URL, or None if it is not started. If the registry fails, it prints the
+    reason on stderr and the nodes keep running.
+
+    `client_config` is the admin's properties file of a secured cluster. If it is given, the
+    registry uses the node's certificate, host and users. `exposed` is True in a container. The
+    registry then listens on every address, provided that it has a login.
     """
     context = click.get_current_context(silent=True)
     port = None if context is None else context.meta.get(_PORT)
@@ -93,7 +100,8 @@ async def with_registry(
     arguments = ["registry", "start", "-b", bootstrap, f"--port={port}", f"--wait={_WAIT_S}"]
     variables: dict[str, str] = {}
     if factor := node.static.get("offsets.topic.replication.factor"):
-        arguments.append(f"--replication-factor={factor}")  # other nodes may not be up yet
+        # Give the factor explicitly, because the other nodes may not be up yet.
+        arguments.append(f"--replication-factor={factor}")
     if client_config is not None:
         host = (node.broker_listeners or node.listeners)[0].host or "0.0.0.0"
         arguments += [f"--command-config={client_config}", "--cluster-logins", f"--host={host}"]
@@ -105,7 +113,8 @@ async def with_registry(
             variables[LOGIN] = os.environ.get(CONSOLE_LOGIN, "")
     elif exposed:
         click.echo(inside_only("registry", LOGIN), err=True)
-    if reason := _cannot_listen(host, port):  # its URL would lead the console to another registry
+    # Check the port first. If it is taken, the URL could lead the console to another registry.
+    if reason := _cannot_listen(host, port):
         text = (
             f"The registry can't listen on {host}:{port}: {reason}. Choose another --registry-port."
         )

@@ -1,7 +1,8 @@
-"""`--secure`: a CA, a certificate and an admin user, and the properties that make a node use them.
+"""`--secure`: creates a CA, a certificate and an admin user, and configures a node to use them.
 
-The files lie in one folder. Once they are there the node is secure at every start, with the flag or
-without. They are plain files, because a log directory may hold no foreign folder.
+All the files are in one folder. Once they exist, the node is secured at every start, with or
+without the flag. They have no subfolder of their own, because the folder may be a log directory,
+which must not contain unknown folders.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ def is_secured(folder: Path) -> bool:
 
 
 def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
-    """A node's properties with SASL_SSL for clients and brokers, mutual TLS for controllers, and ACLs.
+    """Return a node's properties with TLS, logins and ACLs turned on.
 
-    Makes what is missing in `folder`, and renews the certificate. Raises `Failure`.
+    Clients and brokers use SASL_SSL, and controllers use mutual TLS. Creates the CA and the
+    passwords in `folder` at the first use, and issues a new node certificate every time. Raises
+    `Failure`.
     """
     from barnabas.server.config.broker import BrokerConfig
     from barnabas.server.config.listener_security import STANDARD_AUTHORIZER, super_users
@@ -104,7 +107,7 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
 
 
 def _check_unsecured(config: BrokerConfig, folder: Path) -> None:
-    """The first `--secure` must not replace a setup that was made by hand."""
+    """Raise `Failure` if the first use of `--secure` would replace the user's own security setup."""
     own = next((each for each in config.listeners if each.protocol != "PLAINTEXT"), None)
     if own is not None and not is_secured(folder):
         raise Failure(
@@ -120,7 +123,7 @@ def _warn_of_replaced(given: Mapping[str, str], used: Mapping[str, str], folder:
         for name, value in given.items()
         if re.search(r"(^|\.)(ssl|sasl)\.", name)
         and value != used[name]
-        and f"user_{_NODE}=" not in value  # from an earlier `cluster up`
+        and f"user_{_NODE}=" not in value  # not a value that an earlier `cluster up` wrote
     ]
     if replaced:
         log.warning(
@@ -129,7 +132,10 @@ def _warn_of_replaced(given: Mapping[str, str], used: Mapping[str, str], folder:
 
 
 def write_admin_file(folder: Path, bootstrap: str) -> Path:
-    """The settings of the admin user, for `--command-config` and for Java's tools."""
+    """Write the admin user's client settings, and return the file's path.
+
+    The file works with `--command-config` and with Kafka's Java tools.
+    """
     from barnabas.properties import dump
 
     settings = {
@@ -145,7 +151,7 @@ def write_admin_file(folder: Path, bootstrap: str) -> Path:
 
 
 def add_registry(admin_file: Path, url: str) -> None:
-    """Add to the admin's file how to reach the schema registry that runs with the nodes."""
+    """Add the URL and the TLS and login settings of the nodes' schema registry to the admin's file."""
     from barnabas.properties import dump
 
     settings = load_properties(str(admin_file)) | {
@@ -158,7 +164,7 @@ def add_registry(admin_file: Path, url: str) -> None:
 
 
 def write_private(path: Path, text: str, mode: int = 0o600) -> None:
-    """Replace a file in one step, by one that only its owner can read from the first moment on."""
+    """Replace a file atomically. By default only its owner can read it, even while it is written."""
     from barnabas.host.files.calls import open_descriptor, replace, sync_data
 
     new = path.with_name(f"{path.name}.{os.getpid()}.new")
@@ -174,6 +180,7 @@ def _login(user: str, passwords: Mapping[str, str]) -> str:
 
 
 def _passwords(folder: Path) -> dict[str, str]:
+    """Read the passwords of the admin and the node. The first call creates them, and the CA."""
     from barnabas.host.credentials.certificates import make_authority
     from barnabas.host.random_ import HostRandom
 

@@ -63,7 +63,9 @@ log = logging.getLogger("barnabas.cli")
         "barnabas start --port 0 --data $(mktemp -d)   # any free port, printed",
     ),
 )
-@click.option("--config", type=click.Path(exists=True, dir_okay=False), help="A server.properties.")
+@click.option(
+    "--config", type=click.Path(exists=True, dir_okay=False), help="The node's server.properties."
+)
 @click.option(
     "--env",
     "from_env",
@@ -73,27 +75,33 @@ log = logging.getLogger("barnabas.cli")
 @click.option(
     "--data",
     type=click.Path(file_okay=False),
-    help=f"Where the data goes. Default: log.dirs of the file, else {DEFAULT_DATA}.",
+    help=f"The data directory. Default: log.dirs of --config, else {DEFAULT_DATA}.",
 )
-@click.option("--host", help="Listen there. Default: localhost only.")
+@click.option("--host", help="The address to listen on. Default: localhost only.")
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
-    help=f"Default: {DEFAULT_PORT}; 0: any. Without --config the controller takes the next one.",
+    help=f"The port for clients. Default: {DEFAULT_PORT}. 0 takes any free port. "
+    "Without --config, the controller uses the next port.",
 )
 @click.option("--advertise", metavar="HOST:PORT", help="The address that clients connect to.")
 @click.option(
     "--metrics-port",
     type=click.IntRange(0, 65_535),
-    help="Serve /metrics, /livez and /readyz there. Default: nowhere; 0: any port.",
+    help="Serve /metrics, /livez and /readyz on this port. 0 takes any free port. Default: off.",
 )
 @click.option(
-    "--override", "overrides", multiple=True, metavar="KEY=VALUE", help="Any config. Repeatable."
+    "--override",
+    "overrides",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Set a config, overriding --config and the other options. Repeatable.",
 )
 @click.option(
     "--secure",
     is_flag=True,
-    help="TLS, logins and ACLs. Puts a CA and an admin user into the data directory, which stays secured.",
+    help="Turn on TLS, logins and ACLs. Creates a CA and an admin user in the data directory. "
+    "Later starts stay secured without this flag.",
 )
 @click.option("--log-format", type=click.Choice(["human", "json"]), default="human")
 @click.option(
@@ -117,11 +125,14 @@ def command(
     log_format: str,
     log_level: str,
 ) -> None:
-    """Start a node: broker and controller in one process, or as --config says.
+    """Start a node.
 
-    A single node formats an empty data directory; for a cluster see `barnabas cluster up` and
-    `barnabas format`. Ctrl-C or SIGTERM stop the node cleanly. The log goes to
-    stderr, and the start screen to stdout.
+    The node is both a broker and a controller, unless --config says otherwise. A single node
+    formats an empty data directory itself. For a cluster, see `barnabas cluster up` and
+    `barnabas format`.
+
+    Ctrl-C or SIGTERM stops the node cleanly. The log goes to stderr, and the startup summary to
+    stdout.
     """
     logs.set_up(log_format, log_level)
     options = StartOptions(
@@ -156,7 +167,11 @@ def command(
 
 
 class _HealthPortTaken(Exception):
-    """Another container on the host's network has the image's own port for health checks."""
+    """The image's default port for health checks is in use.
+
+    Another container on the host's network may have it. The start is then repeated with any free
+    port.
+    """
 
 
 def _first_directory(properties: Mapping[str, str]) -> Path:
@@ -199,7 +214,8 @@ def _run(properties: dict[str, str], log_format: str, service: Service | None) -
             max_memory_bytes=max_memory_bytes(),
         )
         manager = ServiceManager(os.environ, loop)
-        # Until the end: the default for this signal is to kill, and a stop may take long, too.
+        # Keep the handler for the dump signal until the node has stopped. The signal's default
+        # action kills the process, and a slow stop may need a dump too.
         with dump_on_signal(loop, lambda: _described(node, ports)):
             try:
                 await _serve(node, config, log_format, stop, manager, service)
@@ -238,7 +254,8 @@ async def _serve(
     await asyncio.wait({starting, stopped}, return_when=asyncio.FIRST_COMPLETED)
     stopped.cancel()
     if not starting.done():
-        # A node of a cluster may wait for the others forever. Any other start is allowed to finish.
+        # A signal arrived during the start. Cancel the start only if the node is waiting for other
+        # nodes, which could take for ever. Otherwise let it finish.
         while not (starting.done() or node.waits_for_others):
             await asyncio.wait({starting}, timeout=0.05)
         if starting.cancel():
@@ -269,7 +286,11 @@ async def _serve(
 
 
 def _own_address(node: Node) -> str | None:
-    """The brokers' listener, unless it needs a login. Others may advertise ports of the host."""
+    """The local address of the inter-broker listener, or None unless that listener is PLAINTEXT.
+
+    The registry and the console prefer this listener in a container. Other listeners may advertise
+    ports of the host, which are not reachable from inside.
+    """
     name = node.config.inter_broker_listener_name
     for each in node.listeners:
         if each.name == name and each.socket and node.config.protocols[name] == "PLAINTEXT":
@@ -283,7 +304,10 @@ def _reached_at(host: str, port: int) -> str:
 
 @asynccontextmanager
 async def _container_work(node: Node, service: Service | None) -> AsyncIterator[None]:
-    """A container is healthy once the node runs and its topics exist."""
+    """Create a container's topics in the background, and then let its health check probe the node.
+
+    The container therefore becomes healthy only once the node runs and its topics exist.
+    """
 
     async def work(service: Service) -> None:
         from barnabas.cli.node.container_start import after_start
@@ -303,7 +327,10 @@ async def _container_work(node: Node, service: Service | None) -> AsyncIterator[
 
 
 async def _stop_after_failure(node: Node) -> None:
-    """Clean up. An error here must not hide the first one."""
+    """Stop the node after an error.
+
+    A second error is only logged, so that it cannot hide the first.
+    """
     try:
         await node.stop()
     except Exception:
@@ -311,7 +338,7 @@ async def _stop_after_failure(node: Node) -> None:
 
 
 async def _until_stopped(node: Node, stop: asyncio.Event) -> None:
-    """Return at the first signal to stop. Raises `Failure` when the node can't go on."""
+    """Wait for a signal to stop. Raises `Failure` if the node fails first."""
     failed = node.failed
     stopped = asyncio.ensure_future(stop.wait())
     events: set[asyncio.Future[Any]] = {stopped} if failed is None else {stopped, failed}
@@ -324,7 +351,10 @@ async def _until_stopped(node: Node, stop: asyncio.Event) -> None:
 
 
 def program_name(called: str) -> str:
-    """What to type for this program: its name alone where the shell finds it by that."""
+    """The command that a user should type to run this program, given `sys.argv[0]`.
+
+    It is plain `barnabas` if the program is on the PATH.
+    """
     place, name = os.path.split(called)
     if (name := name.removesuffix(".exe")) != "barnabas":
         return "python -m barnabas"
@@ -338,7 +368,10 @@ def _checks(config: BrokerConfig) -> str:
 
 
 def _screen(node: Node, config: BrokerConfig, log_format: str) -> str:
-    """Print the start screen once the node is ready."""
+    """Return the summary to print once the node is ready.
+
+    For a secured node, this also writes the admin's client settings.
+    """
     from barnabas.host.system.shell import set_variable
 
     host, port = node.address

@@ -1,4 +1,4 @@
-"""Why a node does not start: a sentence, and what to do next. Imported only when one doesn't."""
+"""Turns the error of a failed start into a message and a hint. Imported only when a start fails."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from barnabas.wire.errors import KafkaError
 
 
 def cannot_start(error: Exception, config: BrokerConfig) -> Exception:
-    """The failure to show for what goes wrong outside of us; else the error itself."""
+    """Return a `Failure` for an error with an external cause, or the error itself if it is a bug."""
     directories = ", ".join(config.log_dirs)
     if isinstance(error, BlockingIOError):
         return Failure(
@@ -38,7 +38,7 @@ def cannot_start(error: Exception, config: BrokerConfig) -> Exception:
 
 
 def _another_address(error: CannotListen, config: BrokerConfig) -> str:
-    """How to have the node listen elsewhere."""
+    """A hint on how to give the failed listener another host or port."""
     listener = next((each for each in config.listeners if str(each) == error.filename), None)
     metrics = config.metrics_listener
     ports = [each.port for each in config.listeners] + ([] if metrics is None else [metrics[1]])
@@ -49,7 +49,7 @@ def _another_address(error: CannotListen, config: BrokerConfig) -> str:
     why = ""
     if error.errno == errno.EACCES:  # Windows reserves ranges of ports for Hyper-V and WSL
         why = "Ports below 1024 are kept for root. " if port < 1024 else "The system reserves it. "
-    # Options move the metrics and the first listener for clients, no other.
+    # Command line options can move only the metrics listener and the first client listener.
     if listener is None or listener == config.broker_listeners[0]:
         if other_port:
             option = "--metrics-port" if listener is None else "--port"

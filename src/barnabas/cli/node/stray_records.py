@@ -22,9 +22,10 @@ MAX_RECORD_BYTES: Final = 256 << 20
 
 
 class StrayRecords:
-    """Checks every batch when it is made, so that damage is found before anything is sent.
+    """An iterable of the committed records in some of a partition's segment files.
 
-    Raises `Failure`, `OSError`.
+    The constructor checks every batch, so that damage is found before any record is sent. It raises
+    `Failure` or `OSError`.
     """
 
     def __init__(self, disk: Disk, files: Sequence[Path]) -> None:
@@ -44,7 +45,7 @@ class StrayRecords:
 
     @property
     def uncommitted(self) -> int:
-        """How many transactions are left out."""
+        """The number of aborted or open transactions, whose records are left out."""
         return len(self._uncommitted)
 
     def __iter__(self) -> Iterator[Record]:
@@ -54,13 +55,13 @@ class StrayRecords:
                 yield from (each for each in records if each.offset >= self._start)
 
     def _batches(self) -> Iterator[tuple[BatchHeader, memoryview, int]]:
-        """Each batch with the first offset of its transaction, or -1."""
+        """Yield each batch's header, its data, and its transaction's first offset (or -1)."""
         begun: dict[int, int] = {}
         end, epoch = 0, -1
         for path in self._files:
             for header, data in self._read(path):
                 if header.base_offset < end and header.leader_epoch == epoch:
-                    continue  # an object store may have two copies
+                    continue  # skip a duplicate: an object store may hold a batch twice
                 if header.base_offset < end or header.leader_epoch < epoch:
                     raise Failure(
                         f"{path} is of another history than the file before it.",

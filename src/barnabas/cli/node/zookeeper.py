@@ -42,7 +42,9 @@ def command() -> None:
         "barnabas zookeeper import --from-config old.properties --config new.properties --execute",
     ),
 )
-@click.option("--from", "address", metavar="HOST:PORT[/CHROOT]", help="The old zookeeper.connect.")
+@click.option(
+    "--from", "address", metavar="HOST:PORT[/CHROOT]", help="The old cluster's zookeeper.connect."
+)
 @click.option(
     "--from-config",
     type=_FILE,
@@ -56,7 +58,9 @@ def command() -> None:
     required=True,
     help="The server.properties that a node will start with. Repeat it for nodes on one machine.",
 )
-@click.option("--execute", is_flag=True, help="Do it. Without this, nothing is written.")
+@click.option(
+    "--execute", is_flag=True, help="Carry out the import. Without this flag, nothing is written."
+)
 def import_(
     address: str | None, from_config: str | None, files: tuple[str, ...], execute: bool
 ) -> None:
@@ -185,7 +189,7 @@ def _replica_holders(image: MetadataImage) -> set[int]:
 
 
 def _other_nodes(nodes: list[BrokerConfig], image: MetadataImage) -> str:
-    """The voters and holders of replicas that this run has not converted; empty if none."""
+    """List the voters and replica holders that this run has not converted, as text for a message."""
     needed = _replica_holders(image).union(*(node.quorum_voters for node in nodes))
     return ", ".join(f"node {n}" for n in sorted(needed - {node.node_id for node in nodes}))
 
@@ -223,7 +227,10 @@ async def _to_zookeeper(
 
 
 def _need_one_batch(found: Export) -> None:
-    """The first controller appends the first records as one batch."""
+    """Raise `Failure` if the imported metadata does not fit into one batch.
+
+    The first controller appends all these records as a single batch.
+    """
     from barnabas.server.metadata.bootstrap import encode_bootstrap
     from barnabas.server.metadata.snapshot import BATCH_LIMIT
     from barnabas.server.metadata_store.metadata_batch import RECORD_OVERHEAD

@@ -1,5 +1,6 @@
-"""Reads the files of a data directory, item by item, and finds the first byte that is wrong.
+"""Parses the files of a data directory for `barnabas log dump`, and finds the first bad byte.
 
-Each module yields `Item`s (plain data, in file order) and raises `Damage` where it can't go on.
-Files are seen as buffers; nothing here opens one.
+`files.py` chooses the reader for a file. Each reader yields `Item`s (plain data, in file order),
+and raises `Damage` where it cannot continue. The readers take buffers, and never open a file
+themselves.
 """

@@ -1,4 +1,4 @@
-"""`.log` files and `.checkpoint` snapshots: batches and the records in them."""
+"""Reads the batches and records of `.log` segments and of `.checkpoint` metadata snapshots."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ _KNOWN_ATTRIBUTES = 0x7F
 
 @dataclass(frozen=True, slots=True)
 class LogOptions:
-    """What to look at. `base` is the offset in the file's name, -1 when it has none."""
+    """The options of `dump_log`. `base` is the offset in the file's name, or -1 if it has none."""
 
     base: int = -1
     records: bool = False
     metadata: bool = False
-    """The values are framed metadata records."""
+    """Whether to decode the records' values as metadata records."""
     verify: bool = False
     max_inflated_bytes: int = 256 * 1024 * 1024
 
 
 class _Order:
-    """What the next batch must not fall below."""
+    """The lowest base offset and leader epoch that the next batch may have."""
 
     __slots__ = ("epoch", "offset")
 
@@ -55,10 +55,11 @@ class _Order:
 
 
 def dump_log(view: memoryview, options: LogOptions) -> Iterator[Item]:
-    """Batches, each followed by its records if wanted. Raises `Damage`.
+    """Yield an item for each batch, followed by items for its records if `options.records` is set.
 
-    Always checked: that batch follows batch. With `verify` also order, CRC and every record, and
-    the first fault ends it; without, a wrong CRC is only reported.
+    The lengths of the batches are always checked. With `options.verify`, so are their order, their
+    CRCs and every record, and the first fault raises `Damage`. Without it, a wrong CRC is only
+    shown in the batch's item.
     """
     position = 0
     order = _Order(options.base)
@@ -72,7 +73,7 @@ def dump_log(view: memoryview, options: LogOptions) -> Iterator[Item]:
 
 
 def check_frame(view: memoryview, position: int) -> int:
-    """The size of the batch at `position`, which lies in the file whole. Raises `Damage`."""
+    """Check that a complete batch starts at `position`, and return its size. Raises `Damage`."""
     left = len(view) - position
     if left < LOG_OVERHEAD + 5:
         raise Damage(position, f"{left} bytes are left, too few for a batch")
@@ -214,7 +215,7 @@ def _control(record: Record) -> Item:
 
 
 def _legacy(view: memoryview, position: int, size: int, options: LogOptions) -> Iterator[Item]:
-    """A message of magic 0 or 1, as Kafka wrote them before 0.11."""
+    """Yield the items for a message of magic 0 or 1, the formats of Kafka before 0.11."""
     try:
         message = read_message(view, position)
         good = message_crc_valid(view, position, size)

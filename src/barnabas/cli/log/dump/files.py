@@ -1,4 +1,4 @@
-"""Which reader a file needs, by its name."""
+"""Chooses the reader for a file by its name."""
 
 from __future__ import annotations
 
@@ -30,19 +30,22 @@ _NAMED: dict[str, Callable[[memoryview], Iterator[Item]]] = {
     ),
 }
 Open = Callable[[str], memoryview | None]
-"""The contents of another file in the same directory; None if it is absent."""
+"""A function that returns the contents of another file in the same directory, or None if absent."""
 
 
 class UnknownFile(Exception):
-    """No reader for a file of this name."""
+    """No reader handles a file with this name."""
 
 
 def dump_file(
     directory: str, name: str, view: memoryview, beside: Open, *, records: bool | None, verify: bool
 ) -> Iterator[Item]:
-    """The items of a file. `directory` is the name of the directory that it is in.
+    """Return an iterator over a file's items. `directory` is the name of the file's directory.
 
-    `records` None: as suits the file. Raises `UnknownFile`, and `Damage` while items are taken.
+    `beside` opens another file of that directory, to check an index against its segment. If
+    `records` is None, records are shown only for metadata logs and snapshots.
+
+    Raises `UnknownFile`. The iterator raises `Damage`.
     """
     plain = _SUFFIX.sub("", name)
     if plain in _NAMED:

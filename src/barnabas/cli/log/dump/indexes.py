@@ -1,4 +1,4 @@
-"""Offset, time and transaction indexes, checked against their segment."""
+"""Reads offset, time and transaction indexes, and checks their entries."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ _TXN = Struct(">hqqqq")
 
 
 class LogMap:
-    """Where the batches of a log are, as far as they can be followed."""
+    """The positions, offsets and timestamps of a segment's batches, for checking its indexes.
+
+    It covers the segment up to the first batch that is damaged or in a legacy format.
+    """
 
     def __init__(self, view: memoryview) -> None:
         self.positions: dict[int, tuple[int, int]] = {}
-        """Position of each batch to its first and last offset."""
+        """Maps each batch's position in the file to its first and last offset."""
         self.last_offsets: list[int] = []
         self.max_timestamps: list[int] = []
-        """The largest timestamp up to each batch."""
+        """For each batch, the largest timestamp in it and in all batches before it."""
         position, largest = 0, -1
         try:
             while position < len(view):
@@ -40,13 +43,13 @@ class LogMap:
             return
 
     def max_timestamp_up_to(self, offset: int) -> int | None:
-        """The largest timestamp of the batches that end at or before `offset`; None: no such."""
+        """The largest timestamp of the batches that end at or before `offset`, if there are any."""
         index = bisect_right(self.last_offsets, offset)
         return self.max_timestamps[index - 1] if index else None
 
 
 def _entries(view: memoryview, entry: Struct) -> Iterator[tuple[int, tuple[int, ...]]]:
-    """(position, fields) of each entry; a tail of zeros is preallocated space."""
+    """Yield (position, fields) for each index entry. Trailing zeros are preallocated space."""
     width = entry.size
     end = len(bytes(view).rstrip(b"\0"))
     used = min(-(-end // width) * width, len(view))
@@ -64,7 +67,7 @@ def _tail(view: memoryview, entry: Struct) -> Iterator[Item]:
 
 
 def dump_offset_index(view: memoryview, base: int, log: LogMap | None) -> Iterator[Item]:
-    """`.index`: offset to position. Raises `Damage`."""
+    """Read an `.index` file, which maps offsets to file positions. Raises `Damage`."""
     before = (-1, -1)
     for position, (relative, place) in _entries(view, _OFFSET):
         yield {"kind": "offset", "position": position, "offset": base + relative, "file": place}
@@ -87,7 +90,7 @@ def dump_offset_index(view: memoryview, base: int, log: LogMap | None) -> Iterat
 
 
 def dump_time_index(view: memoryview, base: int, log: LogMap | None) -> Iterator[Item]:
-    """`.timeindex`: time to offset. Raises `Damage`."""
+    """Read a `.timeindex` file, which maps timestamps to offsets. Raises `Damage`."""
     before = (-1, -1)
     for position, (timestamp, relative) in _entries(view, _TIME):
         offset = base + relative
@@ -111,7 +114,7 @@ def dump_time_index(view: memoryview, base: int, log: LogMap | None) -> Iterator
 
 
 def dump_txn_index(view: memoryview, base: int) -> Iterator[Item]:
-    """`.txnindex`: aborted transactions. Raises `Damage`."""
+    """Read a `.txnindex` file, which lists aborted transactions. Raises `Damage`."""
     before = -1
     for position in range(0, len(view), _TXN.size):
         if len(view) - position < _TXN.size:

@@ -1,4 +1,4 @@
-"""What a dump is made of."""
+"""The types that all readers of a dump share, and conversions of values to plain data."""
 
 from __future__ import annotations
 
@@ -10,11 +10,14 @@ from barnabas.wire import uuids
 from barnabas.wire.message import Message
 
 Item = dict[str, object]
-"""One thing found in a file: `kind`, `position` (bytes), and what belongs to the kind."""
+"""One entry of a file, such as a batch or an index entry.
+
+It has the keys `kind` and `position` (in bytes), and further keys that depend on the kind.
+"""
 
 
 class Damage(Exception):
-    """The first wrong byte of a file: where, and why."""
+    """A file is damaged. `position` is its first bad byte, and `reason` says what is wrong."""
 
     def __init__(self, position: int, reason: str) -> None:
         super().__init__(f"position {position}: {reason}")
@@ -23,7 +26,7 @@ class Damage(Exception):
 
 
 def text(value: Buffer | None) -> object:
-    """Bytes as a string if they are UTF-8, else as `{"base64": ...}`; None stays."""
+    """Return bytes as a string if they are UTF-8, or else as `{"base64": ...}`. None stays None."""
     if value is None:
         return None
     raw = bytes(value)
@@ -34,7 +37,7 @@ def text(value: Buffer | None) -> object:
 
 
 def moment(timestamp: int) -> object:
-    """A timestamp in ms as ISO 8601 in UTC; as the number it is where there is no such time."""
+    """Format a timestamp (ms) as ISO 8601 in UTC. One that is negative or too large stays a number."""
     if timestamp < 0:
         return timestamp
     try:

@@ -1,4 +1,4 @@
-"""Producer snapshots and the small text files."""
+"""Reads producer snapshots, journals, and the small text files of a log directory."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _PRODUCER_FIELDS = (
 
 
 def dump_producer_snapshot(view: memoryview) -> Iterator[Item]:
-    """`.snapshot`: what a partition remembers of its producers. Raises `Damage`."""
+    """Read a `.snapshot` file, which holds the state of a partition's producers. Raises `Damage`."""
     if len(view) < _PREFIX.size:
         raise Damage(0, f"{len(view)} bytes are too few for a producer snapshot")
     version, crc, count = _PREFIX.unpack_from(view)
@@ -41,8 +41,10 @@ def dump_producer_snapshot(view: memoryview) -> Iterator[Item]:
 
 
 def dump_journal(view: memoryview) -> Iterator[Item]:
-    """A journal: the appends of the last rounds. An incomplete frame ends it;
-    that frame was never acknowledged."""
+    """Read a journal, which holds a log directory's most recent appends. Raises `Damage`.
+
+    An incomplete last frame is not damage, because its appends were never acknowledged.
+    """
     holes: list[int] = []
     for entry in read_frames(bytes(view), holes.append):
         yield {
@@ -68,7 +70,7 @@ def _lines(view: memoryview) -> Iterator[tuple[int, str]]:
 
 
 def _checkpoint_lines(view: memoryview) -> Iterator[tuple[int, list[str]]]:
-    """The entries of a checkpoint file, split at blanks; version and count are checked."""
+    """Yield each entry of a checkpoint file, split into fields. Checks the version and the count."""
     lines = list(_lines(view))
     if not lines or lines[0][1].strip() != "0":
         raise Damage(0, f"version {lines[0][1] if lines else ''!r} is not 0")
@@ -89,12 +91,12 @@ def _number(position: int, fields: list[str], index: int) -> int:
 
 
 def dump_offsets(view: memoryview) -> Iterator[Item]:
-    """A checkpoint of a directory: topic, partition, offset. Raises `Damage`."""
+    """Read an offset checkpoint, whose entries are topic, partition and offset. Raises `Damage`."""
     for position, fields in _checkpoint_lines(view):
         if len(fields) != 3:
             raise Damage(position, f"{len(fields)} fields instead of topic, partition, offset")
         if fields[0].startswith("#"):
-            continue  # the checksummed copy of an entry
+            continue  # this line only repeats an entry, with a checksum
         yield {
             "kind": "offset",
             "position": position,
@@ -105,7 +107,7 @@ def dump_offsets(view: memoryview) -> Iterator[Item]:
 
 
 def dump_leader_epochs(view: memoryview) -> Iterator[Item]:
-    """`leader-epoch-checkpoint`: epoch and its first offset. Raises `Damage`."""
+    """Read a `leader-epoch-checkpoint`, which has each epoch's first offset. Raises `Damage`."""
     before = (-1, -1)
     for position, fields in _checkpoint_lines(view):
         if len(fields) != 2:
@@ -118,7 +120,7 @@ def dump_leader_epochs(view: memoryview) -> Iterator[Item]:
 
 
 def dump_partition_metadata(view: memoryview) -> Iterator[Item]:
-    """`partition.metadata`: the topic's id. Raises `Damage`."""
+    """Read a `partition.metadata` file, which holds the topic's id. Raises `Damage`."""
     fields: dict[str, tuple[int, str]] = {}
     for position, line in _lines(view):
         name, colon, value = line.partition(":")
@@ -137,7 +139,7 @@ def dump_partition_metadata(view: memoryview) -> Iterator[Item]:
 
 
 def dump_properties(view: memoryview) -> Iterator[Item]:
-    """`meta.properties` and its like. Raises `Damage`."""
+    """Read a properties file, such as `meta.properties`. Raises `Damage`."""
     try:
         found = load(bytes(view).decode("latin-1"))
     except ConfigError as error:
@@ -147,9 +149,9 @@ def dump_properties(view: memoryview) -> Iterator[Item]:
 
 
 def dump_json(view: memoryview) -> Iterator[Item]:
-    """`quorum-state` and `.kafka_cleanshutdown`. Raises `Damage`."""
+    """Read a JSON file: `quorum-state` or `.kafka_cleanshutdown`. Raises `Damage`."""
     if not len(view):
-        return  # the clean marker of older releases
+        return  # older releases write an empty clean shutdown marker
     try:
         found = json.loads(bytes(view))
     except json.JSONDecodeError as error:

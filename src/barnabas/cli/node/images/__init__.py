@@ -1,5 +1,9 @@
-"""What the start scripts of Kafka's container images do, one table for each image.
+"""Reproduces the start scripts of four Kafka container images, with one module for each image.
 
-A container cannot tell which image its service was written for, and posted services mix their
-variables. So the variables, files and volumes of all four count. docs/containers.md has the rules.
+`image.py` has the shared types, and `jvm.py` reads the settings that Kafka gets from the JVM.
+`cli/node/environment.py` applies them all.
+
+A container cannot know which image its service definition was written for, and published Compose
+files mix the variables of several images. So the variables, files and volumes of all four are
+honoured. docs/containers.md has the rules.
 """

@@ -1,4 +1,4 @@
-"""apache/kafka: KAFKA_* are configs, on top of a mounted file. Pure."""
+"""The image apache/kafka. Its KAFKA_* variables are configs that override a mounted file. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import Final
 from barnabas.cli.node.images.image import RUN, SERVE, Image, Service, prefixed
 
 MOUNTED: Final = "/mnt/shared/config/server.properties"
-#: It formats with this id when it is given none, so that nodes without one form a cluster.
+#: The cluster id that the image uses if none is given. Nodes without an id therefore form one
+#: cluster.
 DEFAULT_CLUSTER_ID: Final = "5L6g3nShT-eMCtK--X86sw"
 
 IMAGE: Final = Image(
@@ -37,7 +38,7 @@ IMAGE: Final = Image(
 
 
 def derive_listeners(service: Service) -> None:
-    """Without listeners, the node listens on the advertised ports, on every address."""
+    """If only `advertised.listeners` is set, listen on the advertised ports on every address."""
     properties = service.properties
     if "listeners" not in properties and "advertised.listeners" in properties:
         entries = [each.strip() for each in properties["advertised.listeners"].split(",")]

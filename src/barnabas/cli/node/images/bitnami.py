@@ -1,4 +1,7 @@
-"""bitnami/kafka: KAFKA_CFG_* are configs, and other variables set up logins and TLS. Pure."""
+"""The image bitnami/kafka. Pure.
+
+Its KAFKA_CFG_* variables are configs. Other variables set up logins and TLS.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from barnabas.cli.node.images.image import (
 from barnabas.security.jaas import quote
 
 CFG: Final = "KAFKA_CFG_"
-#: A file here replaces the variables.
+#: If a file is mounted at this path, it is used instead of the variables.
 MOUNTED: Final = "/bitnami/kafka/config/server.properties"
 _CONFIG: Final = "/opt/bitnami/kafka/config"
 _CONFIG_FOLDERS: Final = ("/bitnami/kafka/config", _CONFIG)
@@ -32,7 +35,7 @@ _DEFAULT_PASSWORD: Final = "bitnami"
 _MECHANISMS: Final = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"
 _MODULES: Final = "org.apache.kafka.common.security"
 
-#: Variables that count without CFG too, and then win.
+#: Variables that the image also reads without CFG. That spelling overrides KAFKA_CFG_*.
 _ALIASES: Final = prefixed(
     """ADVERTISED_LISTENERS AUTO_CREATE_TOPICS_ENABLE BROKER_ID CONTROLLER_QUORUM_VOTERS
     DEFAULT_REPLICATION_FACTOR DELETE_TOPIC_ENABLE INTER_BROKER_LISTENER_NAME LISTENERS
@@ -45,7 +48,7 @@ _ALIASES: Final = prefixed(
     TRANSACTION_STATE_LOG_MIN_ISR TRANSACTION_STATE_LOG_REPLICATION_FACTOR ZOOKEEPER_CONNECT
     ZOOKEEPER_CONNECTION_TIMEOUT_MS"""
 )
-#: Names of its older releases, after KAFKA_.
+#: Variable names of the image's older releases and their current names, both without KAFKA_.
 _RENAMED: Final = {
     "LOGS_DIRS": "CFG_LOG_DIRS",
     "SEGMENT_BYTES": "CFG_LOG_SEGMENT_BYTES",
@@ -58,7 +61,8 @@ _RENAMED: Final = {
     "CFG_TLS_CLIENT_AUTH": "TLS_CLIENT_AUTH",
 }
 _COMMANDS: Final = ("NODE_ID", "BROKER_ID", "CONTROLLER_QUORUM_VOTERS")
-#: What it would be dangerous to apply, and dangerous to ignore, where the image ignored it.
+#: Matches variables about security or retention. If Bitnami's image ignores such a variable, it is
+#: dangerous both to apply it and to ignore it, so the start fails.
 _SENSITIVE: Final = re.compile(r"SASL|SSL|SECURITY|AUTHORIZER|SUPER_USERS|ACL|RETENTION|CLEANUP")
 
 IMAGE: Final = Image(
@@ -96,7 +100,7 @@ IMAGE: Final = Image(
 
 
 def is_certain(service: Service, container: Container) -> bool:
-    """Whether the service can only have been written for this image."""
+    """Whether the service was certainly written for Bitnami's image, and not for another."""
     return bool(
         service.get(f"{CFG}PROCESS_ROLES")
         or service.get(f"{CFG}ZOOKEEPER_CONNECT")
@@ -105,7 +109,7 @@ def is_certain(service: Service, container: Container) -> bool:
 
 
 def rename(service: Service, container: Container) -> None:
-    """Resolve `_FILE`, `_COMMAND` and older names, and drop what the image would have ignored."""
+    """Resolve the `_FILE` and `_COMMAND` variables, and give older variables their current names."""
     variables = service.variables
     for name in (*IMAGE.variables, "KAFKA_OPTS", f"{CFG}SASL_ENABLED_MECHANISMS"):
         if path := variables.pop(f"{name}_FILE", ""):
@@ -119,7 +123,11 @@ def rename(service: Service, container: Container) -> None:
 
 
 def configs(service: Service, plain: list[str], container: Container) -> dict[str, str]:
-    """The configs in KAFKA_CFG_* and in the `plain` variables, which have no CFG."""
+    """Turn KAFKA_CFG_* and the `plain` variables (KAFKA_* without CFG) into configs.
+
+    If the service is certainly Bitnami's, a plain variable that the image would ignore is ignored
+    with a warning, or refused if it matches `_SENSITIVE`.
+    """
     variables, found = service.variables, {}
     for name in sorted(variables.keys() - IMAGE.variables):
         if name.startswith(CFG):
@@ -144,7 +152,7 @@ def configs(service: Service, plain: list[str], container: Container) -> dict[st
 
 
 def apply(service: Service, container: Container) -> None:
-    """The image's defaults, logins, TLS and init scripts, for a service that has its variables."""
+    """Apply the image's defaults, logins, TLS and init scripts, if the service uses its variables."""
     marks = {*IMAGE.variables, "ALLOW_PLAINTEXT_LISTENER"} & service.variables.keys()
     certain = is_certain(service, container)
     has_cfg = any(name.startswith(CFG) for name in service.variables)
@@ -158,7 +166,8 @@ def apply(service: Service, container: Container) -> None:
     client = {"bootstrap.servers": "localhost:9092"}
     if any(protocol.endswith("SSL") for protocol in service.listeners().values()):
         client |= _tls(service, container)
-    # The image's default password must not open a service that was written for another image.
+    # Set up logins only for a service that is clearly Bitnami's. The image's default password must
+    # not give access to a service that was written for another image.
     if certain or f"{CFG}LISTENERS" in service.variables or service.get("KAFKA_CLIENT_USERS"):
         client |= _sasl(service)
     _zookeeper(service, container)
@@ -173,7 +182,10 @@ def apply(service: Service, container: Container) -> None:
 
 
 def _defaults(service: Service, certain: bool) -> None:
-    """Releases before August 2023 filled in what a single node needs."""
+    """Fill in the configs that a single node needs, as the image did before August 2023.
+
+    Also apply the overrides in KAFKA_EXTRA_FLAGS.
+    """
     properties = service.properties
     if certain or "advertised.listeners" not in properties:
         controller = (
@@ -200,12 +212,12 @@ def _defaults(service: Service, certain: bool) -> None:
 
 
 def _find(container: Container, name: str) -> str | None:
-    """The image copies its mounted config folder over its own."""
+    """The path of a config file, or None. As in the image, the mounted config folder comes first."""
     return next((p for p in (f"{f}/{name}" for f in _CONFIG_FOLDERS) if container.exists(p)), None)
 
 
 def _stores(service: Service, container: Container, stem: str, prefix: str) -> dict[str, str]:
-    """The key and trust stores that exist in the folder `certs`."""
+    """The `ssl.*` configs for the key store and the trust store that are in the folder `certs`."""
     kind = service.get(f"{prefix}TYPE", "JKS").lower()
     if kind not in ("jks", "pem"):
         raise refusal(f"{prefix}TYPE must be JKS or PEM.")
@@ -227,7 +239,7 @@ def _stores(service: Service, container: Container, stem: str, prefix: str) -> d
 
 
 def _tls(service: Service, container: Container) -> dict[str, str]:
-    """Set the node's stores, and return them for its clients."""
+    """Add the TLS configs to the node's properties, and return the stores' configs for clients."""
     properties, stores = service.properties, _stores(service, container, "kafka", "KAFKA_TLS_")
     if "ssl.keystore.type" not in stores:
         if not any("ssl.keystore." in name for name in properties):
@@ -252,7 +264,7 @@ def _tls(service: Service, container: Container) -> dict[str, str]:
 
 
 def _sasl(service: Service) -> dict[str, str]:
-    """Set the users of each SASL listener, and return the first one's login for its clients."""
+    """Configure the users of each SASL listener, and return client configs for the first user."""
     properties = service.properties
     listeners = {n: p for n, p in service.listeners().items() if p.startswith("SASL")}
     if not listeners:
@@ -260,7 +272,7 @@ def _sasl(service: Service) -> dict[str, str]:
     offered = re.findall(r"[^,\s]+", properties.setdefault("sasl.enabled.mechanisms", _MECHANISMS))
     names_file = "auth.login.config" in service.get("KAFKA_OPTS")
     if service.jaas_file or (names_file and not service.get("KAFKA_CLIENT_USERS")):
-        # The file has the users of PLAIN. It cannot hold those of SCRAM.
+        # The JAAS file defines the PLAIN users. It cannot define SCRAM users, so add those here.
         if service.get("KAFKA_CLIENT_USERS"):
             _add_scram(service, offered, _clients(service))
         return {}
@@ -316,7 +328,11 @@ def _add_logins(
     own: dict[str, str],
     clients: dict[str, str],
 ) -> None:
-    """`own` is the node's login on that listener, if it connects to it."""
+    """Add a listener's JAAS configs and SCRAM users.
+
+    `own` is the login that the node itself uses on this listener, and is empty if the node does not
+    connect to it. Both `own` and `clients` map user names to passwords.
+    """
     for mechanism in mechanisms:
         if mechanism == "PLAIN" or mechanism.startswith("SCRAM"):
             name = f"listener.name.{listener.lower()}.{mechanism.lower()}.sasl.jaas.config"

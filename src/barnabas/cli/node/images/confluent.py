@@ -1,4 +1,8 @@
-"""confluentinc/cp-kafka: as Apache's image, in three steps that services edit. Pure."""
+"""The image confluentinc/cp-kafka. Pure.
+
+It reads variables as Apache's image does. Its start consists of three scripts (configure, ensure
+and launch), which some services edit.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,8 @@ from barnabas.cli.node.images.image import SERVE, Image, Service, prefixed
 SECRETS: Final = "/etc/kafka/secrets"
 CONFIG_FILE: Final = "/etc/kafka/kafka.properties"
 _STEPS: Final = "/etc/confluent/docker"
-#: Settings that name a file in `SECRETS`, and the config that gets its path or its content.
+#: Settings that name a file in `SECRETS`, each with the Kafka config that receives the file's path
+#: or content.
 _SECRETS: Final = {
     **{f"ssl.{each}.filename": f"ssl.{each}.location" for each in ("keystore", "truststore")},
     **{
@@ -39,9 +44,10 @@ IMAGE: Final = Image(
 
 
 def with_secrets(properties: Mapping[str, str], read: Callable[[str], str]) -> dict[str, str]:
-    """`properties` with the image's TLS settings turned into Kafka's. `read` gives a file's text.
+    """Return `properties` with the image's TLS settings translated to Kafka's configs.
 
-    The image looks at them only if a listener's name ends in SSL. Otherwise Kafka's own names win.
+    `read` returns a file's text. The image uses its settings only if an advertised listener's name
+    ends in SSL. Otherwise a config that is also given under Kafka's name keeps that value.
     """
     result = dict(properties)
     preferred = "SSL://" in properties.get("advertised.listeners", "")
@@ -54,7 +60,11 @@ def with_secrets(properties: Mapping[str, str], read: Callable[[str], str]) -> d
 
 
 def wait_for_zookeeper(service: Service) -> None:
-    """The image waits 40 s for ZooKeeper, which starts at the same time, before Kafka does."""
+    """Raise the ZooKeeper connection timeout to KAFKA_CUB_ZK_TIMEOUT, which is 40 s by default.
+
+    The image waits that long before it starts Kafka, because ZooKeeper usually starts at the same
+    time.
+    """
     seconds = service.get("KAFKA_CUB_ZK_TIMEOUT")
     given = service.properties.get("zookeeper.connection.timeout.ms", "").strip()
     wait_ms = 1000 * (int(seconds) if seconds.isdecimal() else 40)

@@ -1,4 +1,9 @@
-"""The form of an image's table, and the service that the tables fill in. Pure."""
+"""The types that the modules for the Kafka images share. Pure.
+
+An `Image` lists one image's variables and paths. A `Service` describes what the container should
+run, and each image's module fills in a part of it. The name comes from a service in a Compose file.
+The modules inspect the container only through `Container`.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +14,11 @@ from typing import Final, NamedTuple, Protocol
 from barnabas.cli.common.exits import Exit, Failure
 
 PREFIX: Final = "KAFKA_"
-#: The bodies of start scripts: the whole start, and a start from the file in the first argument.
+#: The bodies of start scripts. `RUN` performs the whole start. `SERVE` starts a node from the
+#: properties file in its first argument.
 RUN: Final = 'exec barnabas container run -- "$@"'
 SERVE: Final = 'exec barnabas container serve "$@"'
-#: What the stock `server.properties` of Kafka's archive changes, for the images that begin with it.
+#: Configs that Kafka's bundled `server.properties` sets. Some images start from that file.
 STOCK_FILE: Final = {
     "offsets.topic.replication.factor": "1",
     "transaction.state.log.replication.factor": "1",
@@ -23,28 +29,31 @@ STOCK_FILE: Final = {
 
 
 class Image(NamedTuple):
-    """What one image does with its variables and paths."""
+    """The environment variables, paths and start scripts of one Kafka image."""
 
     variables: frozenset[str]
-    """Those that its scripts act on. They are not configs."""
+    """The variables that the image's scripts interpret themselves. They are not configs."""
     unused: frozenset[str]
-    """Those for the JVM, for log4j or for its own checks. They are logged and ignored."""
+    """The variables for the JVM, log4j or the image's own checks. They are logged and ignored."""
     data: Mapping[str, tuple[str, ...]]
-    """Its default log directories, each with the places where services mount a volume for it."""
+    """The image's default log directories, each with the mount points that services use for it."""
     config_files: tuple[str, ...]
-    """Where services mount a `server.properties`."""
+    """The paths at which services mount a `server.properties`."""
     folders: tuple[str, ...]
-    """Other folders that its user may write to."""
+    """Other folders that the container's user may write to."""
     scripts: Mapping[str, str]
     """The path of each start script, and the shell commands that replace it."""
 
 
 class Container(Protocol):
-    """What a start script can find out."""
+    """Access to the container's files, mounts and shell, as a start script would have it."""
 
     @property
     def is_image(self) -> bool:
-        """False for `barnabas start --env` on a host, whose folders are not the images' to use."""
+        """Whether this process runs in Barnabas's image.
+
+        It is False for `barnabas start --env` on a host, where the images' paths must not be used.
+        """
 
     @property
     def hostname(self) -> str:
@@ -54,16 +63,19 @@ class Container(Protocol):
         """Whether there is such a file or folder."""
 
     def names(self, folder: str) -> list[str]:
-        """The sorted entries of a folder; none if it is missing."""
+        """List a folder's entries, sorted. Returns an empty list if the folder is missing."""
 
     def read(self, path: str) -> str:
-        """A small text file. Raises `Failure`."""
+        """Read a small text file. Raises `Failure`."""
 
     def mount_of(self, path: str) -> str:
-        """The mount point under which a path lies; `/` if it is on no volume."""
+        """The mount point that contains `path`, or `/` if the path is not on a volume."""
 
     def output(self, variable: str, command: str) -> str:
-        """What the shell command in a variable prints. Raises `Failure`."""
+        """Run the shell command from an environment variable, and return its output.
+
+        Raises `Failure`, naming `variable`.
+        """
 
 
 class Topic(NamedTuple):
@@ -76,7 +88,7 @@ class Topic(NamedTuple):
 
 
 class ScramUser(NamedTuple):
-    """A login that a new cluster begins with."""
+    """A SCRAM user that is created together with a new cluster."""
 
     mechanism: str
     name: str
@@ -89,14 +101,17 @@ class Hooks(NamedTuple):
     commands: tuple[str, ...]
     config_file: str
     done_file: str | None = None
-    """If given, they run only until this file exists."""
+    """If set, the commands are skipped once this file exists. It is created after they have run."""
     sets_jvm_options: bool = False
-    """They run in the shell that starts Java, so a `KAFKA_OPTS` that they export counts."""
+    """Whether a `KAFKA_OPTS` that the commands export takes effect.
+
+    It does if the original image runs them in the shell that starts Java.
+    """
 
 
 @dataclass
 class Service:
-    """What a container is to run."""
+    """What a container should run: the node's properties, and the work before and after its start."""
 
     variables: dict[str, str]
     properties: dict[str, str] = field(default_factory=dict, repr=False)
@@ -107,16 +122,16 @@ class Service:
     topics: list[Topic] = field(default_factory=list)
     hooks: list[Hooks] = field(default_factory=list)
     client_files: dict[str, dict[str, str]] = field(default_factory=dict, repr=False)
-    """Properties files for Kafka's scripts, by path."""
+    """The client properties files to write for Kafka's scripts, by path."""
     ignored: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
     def get(self, name: str, default: str = "") -> str:
-        """A variable. As in a shell script, an empty one counts as unset."""
+        """The value of an environment variable. As in a shell script, an empty one counts as unset."""
         return self.variables.get(name) or default
 
     def listeners(self) -> dict[str, str]:
-        """The security protocol of each listener that the node opens or reaches controllers on."""
+        """Map each listener's name, including the controllers' listeners, to its protocol."""
         given = self.properties.get
         entries = given("listener.security.protocol.map", "").upper().split(",")
         mapped = {name.strip(): to.strip() for name, _, to in (e.partition(":") for e in entries)}
@@ -126,13 +141,13 @@ class Service:
 
 
 def config_name(variable: str) -> str:
-    """The config that a variable stands for: `_` is a dot, `__` an underscore, `___` a dash."""
+    """Convert a variable's name to a config's: `_` is a dot, `__` an underscore, `___` a dash."""
     dotted = variable.removeprefix(PREFIX).lower().replace("_", ".")
     return dotted.replace("...", "-").replace("..", "_")
 
 
 def prefixed(names: str) -> frozenset[str]:
-    """KAFKA_ before each of these words."""
+    """Split `names` at white space, and put KAFKA_ in front of each name."""
     return frozenset(PREFIX + name for name in names.split())
 
 

@@ -1,4 +1,7 @@
-"""The security settings that Kafka takes from the JVM: a JAAS file, and ZooKeeper's TLS. Pure."""
+"""Reads the security settings that Kafka takes from JVM options. Pure.
+
+These are the JAAS file and the TLS settings for ZooKeeper.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from barnabas.security.errors import SecurityConfigError
 from barnabas.security.jaas import parse_jaas
 from barnabas.security.jaas_file import parse_jaas_file
 
-#: Kafka's scripts, or the JVM itself, add each of these to Java's command line.
+#: The environment variables that Kafka's scripts, or the JVM itself, add to Java's command line.
 _OPTIONS: Final = (
     "JAVA_TOOL_OPTIONS",
     "KAFKA_HEAP_OPTS",
@@ -30,16 +33,17 @@ _ZOOKEEPER_STORE: Final = re.compile(r"zookeeper\.ssl\.(key|trust)Store\.(locati
 
 
 def apply(service: Service, container: Container) -> None:
-    """Turn the JVM's settings into configs. A config that is set wins, as in Kafka."""
+    """Turn the JVM's settings into configs. As in Kafka, an explicit config takes precedence."""
     _read_options(service, container)
     if "zookeeper.connect" in service.properties:
         _add_own_user(service)
 
 
 def _add_own_user(service: Service) -> None:
-    """A new cluster begins with the SCRAM login that its brokers use among themselves.
+    """Make the brokers' inter-broker SCRAM login one of the first users of a new cluster.
 
-    Kafka's scripts write that user to ZooKeeper. Ours go through a broker, and need a login for that.
+    With Kafka, a script writes that user straight to ZooKeeper. Barnabas's scripts work through a
+    broker, so they need a login that already exists.
     """
     given = service.properties.get
     mechanism = given("sasl.mechanism.inter.broker.protocol", "").strip()
@@ -48,7 +52,7 @@ def _add_own_user(service: Service) -> None:
     entry = given(f"listener.name.{listener.lower()}.{mechanism.lower()}.sasl.jaas.config")
     has_logins = service.listeners().get(listener.upper(), "").startswith("SASL")
     if entry and has_logins and _MODULES.get(mechanism) == "ScramLoginModule":
-        with suppress(SecurityConfigError):  # the node reports it
+        with suppress(SecurityConfigError):  # the node reports an invalid entry at its start
             name, password = map(parse_jaas(entry).options.get, ("username", "password"))
             known = {(each.mechanism, each.name) for each in service.users}
             if name and password and (mechanism, name) not in known:
@@ -97,6 +101,6 @@ def _add_logins(service: Service, listener: str, entries: list[str], path: str) 
     ):
         entry = by_module.get(_MODULES.get(mechanism, ""))
         if entry is None and entries and mechanism.startswith("SCRAM"):
-            entry = entries[0]  # SCRAM needs only the node's own name and password from it
+            entry = entries[0]  # any entry will do: SCRAM uses only its username and password
         if entry is not None:
             properties.setdefault(f"{prefix}{mechanism.lower()}.sasl.jaas.config", entry)

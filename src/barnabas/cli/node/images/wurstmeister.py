@@ -1,4 +1,8 @@
-"""wurstmeister/kafka: host names in place of listeners, shell commands, and topics. Pure."""
+"""The image wurstmeister/kafka. Pure.
+
+It accepts host names and ports instead of listeners, takes values from shell commands, and creates
+topics.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,8 @@ from barnabas.cli.node.images.image import (
 
 VOLUME: Final = "/kafka"
 _CONFIG_FILE: Final = "/opt/kafka/config/server.properties"
-#: Variables with a shell command, and the variable that gets its output unless it is set.
+#: Variables that hold a shell command. Each maps to the variable that receives the command's
+#: output, unless that variable is already set.
 _COMMANDS: Final = {
     "BROKER_ID_COMMAND": "KAFKA_BROKER_ID",
     "RACK_COMMAND": "KAFKA_BROKER_RACK",
@@ -39,7 +44,10 @@ IMAGE: Final = Image(
 
 
 def run_commands(service: Service, container: Container) -> None:
-    """Give variables the output of commands, also in place of `_{HOSTNAME_COMMAND}`."""
+    """Run the `*_COMMAND` variables, and put their output into the other variables.
+
+    The output also replaces placeholders such as `_{HOSTNAME_COMMAND}`.
+    """
     variables = service.variables
     for name, target in _COMMANDS.items():
         if not service.get(name) or (target and service.get(target)):
@@ -57,9 +65,10 @@ def run_commands(service: Service, container: Container) -> None:
 
 
 def apply(service: Service, container: Container) -> None:
-    """Turn the image's settings into Kafka 4's."""
+    """Translate the image's settings to Kafka 4's configs, and collect its topics and init script."""
     properties = service.properties
-    # Confluent's image refuses these services, so they were written for one with the stock file.
+    # Confluent's image refuses a service like this. So it was written for one of the images that
+    # start from Kafka's bundled `server.properties`.
     if "zookeeper.connect" in properties and (
         "advertised.listeners" not in properties or {"port", "advertised.port"} & properties.keys()
     ):
@@ -71,13 +80,18 @@ def apply(service: Service, container: Container) -> None:
 
 
 def _listeners(service: Service, container: Container) -> None:
-    """Before Kafka 3, four configs stood for one PLAINTEXT listener. The lists win over them."""
+    """Turn `host.name`, `port` and their `advertised.` forms into one PLAINTEXT listener.
+
+    Kafka had these four configs before version 3. `listeners` and `advertised.listeners` take
+    precedence.
+    """
     properties = service.properties
     host, port, outer_host, outer_port = (
         properties.pop(name, "").strip()
         for name in ("host.name", "port", "advertised.host.name", "advertised.port")
     )
-    if "://" in port:  # Kubernetes and Docker's links set KAFKA_PORT for a service called kafka
+    # Kubernetes and Docker's links set KAFKA_PORT to a URL if a service is called kafka.
+    if "://" in port:
         port = ""
     if not (host or port or outer_host or outer_port):
         return
@@ -95,7 +109,8 @@ def _listeners(service: Service, container: Container) -> None:
 
 
 def _topics(service: Service) -> list[Topic]:
-    # The script splits at each character of the separator. Its manual writes a newline as $'\n'.
+    # The image's script splits at every single character of the separator. Its manual writes a
+    # newline as $'\n'.
     separators = service.get("KAFKA_CREATE_TOPICS_SEPARATOR", ",").replace("$'\\n'", "\n")
     listed = service.get("KAFKA_CREATE_TOPICS").strip("\"'")
     topics = []
