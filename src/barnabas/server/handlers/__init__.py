@@ -1,8 +1,16 @@
-"""Request handlers, one module per API. Each module's docstring lists its versions and errors.
+"""Request handlers, one module per API.
 
 An API is served if a module here has its name (`create_topics.py` for CreateTopics), on the
 listeners that `wire/apis.py` gives it. A handler is imported on the first request for its API,
 which keeps a node's startup at a quarter of a second.
+
+Each module has a function `handle`. Its docstring gives the API's key, versions and listeners, then
+the changes between versions, and then the errors. A *flexible* version is one that uses compact
+encodings and tagged fields (KIP-482).
+
+Begin with `common/dispatch.py`, which connects a request to its handler. The rest of `common/` is
+code that several handlers share. Loops over a request's elements go through `broker.slices`
+(`scheduling/time_slicing.py`), so that a large request does not block the event loop.
 """
 
 from __future__ import annotations
@@ -12,8 +20,8 @@ from typing import Final
 
 from barnabas.wire.apis import API, keys, module_name
 
-#: APIs whose large responses go through the response limiter: those that only read, and those whose
-#: handlers ask for it themselves.
+#: APIs whose large responses go through the response limiter (`requests/response_limiter.py`).
+#: These are the read-only APIs, and three whose handlers call the limiter themselves.
 GATED: Final = {api.key for api in API.values() if api.read_only} | keys(
     "Metadata", "CreateTopics", "ElectLeaders"
 )
@@ -24,7 +32,8 @@ REPEATED: Final = keys("OffsetCommit", "Heartbeat")
 DEFERRED: Final = keys(
     "JoinGroup", "LeaveGroup", "SyncGroup", "ConsumerGroupHeartbeat", "StreamsGroupHeartbeat"
 )
-#: Forwarded APIs of which a broker handles a part itself; their handlers forward the rest.
+#: APIs that a broker handles partly itself. Their handlers forward the rest to the controller, so
+#: the dispatcher does not forward them.
 PARTLY_FORWARDED: Final = keys(
     "AlterConfigs",
     "IncrementalAlterConfigs",

@@ -1,9 +1,11 @@
 """AddOffsetsToTxn (key 25), versions 0-4; broker listeners (KIP-98).
 
-v2 PRODUCER_FENCED; v3 flexible; v4 TRANSACTION_ABORTABLE. The group's partition of __consumer_offsets
-joins the transaction. Errors: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED,
-INVALID_REQUEST, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH),
-CONCURRENT_TRANSACTIONS, and those of a coordinator.
+Adds the group's partition of __consumer_offsets to the transaction. v2 adds PRODUCER_FENCED, v3 is
+flexible, and v4 adds TRANSACTION_ABORTABLE.
+
+Errors: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, INVALID_REQUEST,
+INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH),
+CONCURRENT_TRANSACTIONS, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 FENCED_FROM: Final = 2
-#: Clients that use transactions of version 2 do not send this request.
+#: The transaction.version that this request implies. Clients that use transaction.version 2 never
+#: send it.
 PLAIN: Final = 0
 
 

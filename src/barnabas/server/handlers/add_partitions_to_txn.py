@@ -1,11 +1,14 @@
 """AddPartitionsToTxn (key 24), versions 0-5; broker listeners (KIP-98).
 
-v0-3 from clients, one transaction; v2 PRODUCER_FENCED; v3 flexible; v4 from brokers: several
-transactions, and `verify_only` (KIP-890); v5 TRANSACTION_ABORTABLE. Errors, for each partition:
-TRANSACTIONAL_ID_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
-OPERATION_NOT_ATTEMPTED, INVALID_REQUEST, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED (before v2
-INVALID_PRODUCER_EPOCH), CONCURRENT_TRANSACTIONS, TRANSACTION_ABORTABLE, and those of a coordinator;
-for a whole request of brokers CLUSTER_AUTHORIZATION_FAILED.
+Clients send v0-3, with one transaction. Brokers send v4 and later, with several transactions and
+the flag `verify_only` (KIP-890). v2 adds PRODUCER_FENCED, v3 is flexible, and v5 adds
+TRANSACTION_ABORTABLE.
+
+Errors for each partition: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
+UNKNOWN_TOPIC_OR_PARTITION, OPERATION_NOT_ATTEMPTED, INVALID_REQUEST, INVALID_PRODUCER_ID_MAPPING,
+PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH), CONCURRENT_TRANSACTIONS, TRANSACTION_ABORTABLE,
+and coordinator errors such as NOT_COORDINATOR. A broker's request can also fail with the top-level
+error CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ FENCED_FROM: Final = 2
 BROKERS_FROM: Final = 4
 #: How many transactions of a broker's request are processed concurrently.
 AT_ONCE: Final = 32
-#: The transaction.version that a request implies: before v4, and from v4.
+#: The transaction.version that a request implies: `PLAIN` before v4, and `BUMPING` from v4 on.
 PLAIN, BUMPING = 0, 2
 
 
@@ -104,7 +107,7 @@ async def _result(
     errors: Mapping[TopicPartition, ErrorCode],
     other: ErrorCode,
 ) -> AddPartitionsToTxnResult:
-    """The result for each partition: its entry in `errors`, or else `other`."""
+    """Build a transaction's result. Partitions that are not in `errors` get the error `other`."""
     slices, topics = broker.slices, []
     async for topic in slices.each(transaction.topics):
 

@@ -1,8 +1,9 @@
 """AddRaftVoter (key 80), versions 0-1; controller listeners, and forwarded (KIP-853).
 
-v1 may be answered before the commit. Errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
-INVALID_REQUEST, NOT_LEADER_OR_FOLLOWER, UNSUPPORTED_VERSION (static voters), REQUEST_TIMED_OUT,
-DUPLICATE_VOTER.
+From v1 on, the client may request a response before the change is committed.
+
+Errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST,
+NOT_LEADER_OR_FOLLOWER, UNSUPPORTED_VERSION (static voters), REQUEST_TIMED_OUT, DUPLICATE_VOTER.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: AddRaftVoterRequest
 ) -> AddRaftVoterResponse:
-    """Promote a controller that has caught up to voter."""
+    """Make a controller a voter, once it has caught up with the metadata log."""
     try:
         await quorum_of(broker, request, Operation.ALTER).voter_changes.add(message)
     except KafkaError as error:

@@ -1,6 +1,8 @@
 """AlterClientQuotas (key 49), versions 0-1; broker and controller listeners (KIP-546).
 
-v1 flexible. Per entity: INVALID_REQUEST, CLUSTER_AUTHORIZATION_FAILED, POLICY_VIOLATION.
+v1 is flexible.
+
+Errors for each entity: INVALID_REQUEST, CLUSTER_AUTHORIZATION_FAILED, POLICY_VIOLATION.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ async def handle(
     )
     if len(responses) == 1:
         return responses[0]
-    # In the order of the request.
+    # Merge the results of the chunks, in the order in which the request names the entities.
     slices = broker.slices
     results = await slices.join(each.entries for each in responses)
     found = dict(zip(await slices.map(entity_of, results), results, strict=True))

@@ -1,6 +1,8 @@
 """AlterConfigs (key 33), versions 0-2; broker and controller listeners.
 
-v2 flexible. Replaces all dynamic configs of a resource. Per resource: INVALID_CONFIG, INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION,
+Replaces all dynamic configs of a resource. v2 is flexible.
+
+Errors for each resource: INVALID_CONFIG, INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION,
 BROKER_ID_NOT_REGISTERED, TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED,
 POLICY_VIOLATION, GROUP_AUTHORIZATION_FAILED.
 """

@@ -1,7 +1,9 @@
 """AlterPartition (key 56), versions 2-3; controller listeners (KIP-497).
 
-v3 broker epochs of the ISR's members (KIP-903). Per partition: see `isr_changes`. Top level:
-STALE_BROKER_EPOCH, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
+v3 adds the broker epochs of the ISR's members (KIP-903).
+
+Top-level errors: STALE_BROKER_EPOCH, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED. The errors for
+each partition are listed in `metadata/controller/isr_changes.py`.
 """
 
 from __future__ import annotations

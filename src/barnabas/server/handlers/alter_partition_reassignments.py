@@ -1,8 +1,10 @@
 """AlterPartitionReassignments (key 45), versions 0-1; broker and controller listeners (KIP-455).
 
-v1 says whether the replication factor may change (KIP-860). Per partition: INVALID_REPLICA_ASSIGNMENT,
-INVALID_REPLICATION_FACTOR, NO_REASSIGNMENT_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION. Top level, and then
-per partition, too: POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
+From v1 on, the request says whether the replication factor may change (KIP-860).
+
+Errors for each partition: INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
+NO_REASSIGNMENT_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION. Top-level errors, which are repeated for
+each partition: POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations

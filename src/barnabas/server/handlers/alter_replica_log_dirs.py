@@ -1,9 +1,13 @@
 """AlterReplicaLogDirs (key 34), versions 1-2; broker listeners (KIP-113).
 
-v2 flexible. A response means that the move has begun; DescribeLogDirs shows its progress. Per
-partition: CLUSTER_AUTHORIZATION_FAILED, LOG_DIR_NOT_FOUND, KAFKA_STORAGE_ERROR,
-INVALID_REPLICA_ASSIGNMENT (cordoned), UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION (name too
-long), REPLICA_NOT_AVAILABLE (not on this broker; if it comes here, it is put in that directory).
+A successful response means that the move has begun. DescribeLogDirs shows its progress. v2 is
+flexible.
+
+Errors for each partition: CLUSTER_AUTHORIZATION_FAILED, LOG_DIR_NOT_FOUND, KAFKA_STORAGE_ERROR,
+INVALID_REPLICA_ASSIGNMENT (the directory is cordoned), UNKNOWN_TOPIC_OR_PARTITION,
+INVALID_TOPIC_EXCEPTION (the name is too long), REPLICA_NOT_AVAILABLE. The last means that this
+broker has no replica of the partition. If it gets one later, the replica is created in the
+requested directory.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: AlterReplicaLogDirsRequest
 ) -> AlterReplicaLogDirsResponse:
-    """Begin or cancel moves. A partition that is named twice goes where it was named last."""
+    """Begin or cancel moves. If a partition is named twice, its last directory counts."""
     allowed = broker.allowed.cluster(request, Operation.ALTER)
     slices = broker.slices
     wanted: dict[str, dict[int, str]] = {}

@@ -1,9 +1,9 @@
 """AlterShareGroupOffsets (key 91), version 0; broker listeners. Share groups (KIP-932).
 
-Errors: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (another
-kind of group), NON_EMPTY_GROUP, and those of a coordinator. For each partition:
-TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST (an offset below -1), and those
-of the share coordinator.
+Errors: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND
+(another kind of group), NON_EMPTY_GROUP, and coordinator errors such as NOT_COORDINATOR. Errors for
+each partition: TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST (an offset
+below -1), and the share coordinator's errors.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: AlterShareGroupOffsetsRequest
 ) -> AlterShareGroupOffsetsResponse:
-    """Set the start offsets of a group without members, creating it if needed."""
+    """Set the start offsets of an empty share group. The group is created if it does not exist."""
     try:
         check_named_group(broker, request, Operation.READ, message.group_id)
         return AlterShareGroupOffsetsResponse(responses=await _alter(broker, request, message))

@@ -1,10 +1,16 @@
 """ApiVersions (key 18), versions 0-5; broker and controller listeners.
 
-v1 throttle time; v3 flexible, client software (KIP-511), features (KIP-584); v4 lists features whose
-lowest level is 0; v5 the cluster and node that the client expects (KIP-1242). Errors: INVALID_REQUEST
-for an illegal client software name or version, or if only one of cluster and node is given;
-REBOOTSTRAP_REQUIRED if the client has reached another cluster or broker than it expects. An unknown
-version is answered in v0 with UNSUPPORTED_VERSION (`dispatch.unsupported_api_versions`).
+v1 adds the throttle time. v3 is flexible, and adds the client's software (KIP-511) and the features
+(KIP-584). v4 also lists features whose lowest level is 0. v5 adds the cluster and the node that the
+client expects to reach (KIP-1242).
+
+Errors:
+
+- INVALID_REQUEST, if the name or version of the client software is illegal, or if the request gives
+  only one of cluster and node.
+- REBOOTSTRAP_REQUIRED, if the client has reached a different cluster or broker than it expects.
+- UNSUPPORTED_VERSION, in a v0 response, for an unknown version of this API
+  (`dispatch.unsupported_api_versions`).
 """
 
 from __future__ import annotations
@@ -37,7 +43,7 @@ _SOFTWARE: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
 def handle(broker: Broker, request: Request, message: ApiVersionsRequest) -> ApiVersionsResponse:
-    """List what this listener serves, and the feature levels of the metadata image."""
+    """List the APIs that this listener serves, and the cluster's feature levels."""
     if request.api_version >= 3 and not (
         _SOFTWARE.fullmatch(message.client_software_name)
         and _SOFTWARE.fullmatch(message.client_software_version)
@@ -49,7 +55,7 @@ def handle(broker: Broker, request: Request, message: ApiVersionsRequest) -> Api
     if checked and (message.cluster_id, message.node_id) != (broker.cluster_id, broker.node_id):
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = broker.image
-    # kraft.version lives in the quorum's control records, not in the image (KIP-853).
+    # kraft.version is stored in the quorum's control records, not in the image (KIP-853).
     levels = image.features.levels() | {KRAFT_VERSION: broker.metadata.kraft_version}
     response = ApiVersionsResponse(
         api_keys=[

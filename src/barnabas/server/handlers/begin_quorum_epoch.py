@@ -1,8 +1,9 @@
 """BeginQuorumEpoch (key 53), versions 0-1; controller listeners (KIP-595, KIP-853).
 
-v1 the leader's listeners. Top level: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
-INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET,
-INVALID_VOTER_KEY.
+v1 adds the leader's listeners.
+
+Top-level errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST. Errors for
+the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET, INVALID_VOTER_KEY.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 
 async def handle(broker: Broker, request: Request, message: BeginQuorumEpochRequest) -> Message:
-    """Follow a leader that announces itself."""
+    """Start to follow the new quorum leader that the request announces."""
     return await ask_quorum(
         broker,
         request,

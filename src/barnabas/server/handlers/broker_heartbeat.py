@@ -1,7 +1,8 @@
 """BrokerHeartbeat (key 63), versions 0-2; controller listeners (KIP-631).
 
-v1 offline log directories; v2 cordoned ones. Errors: STALE_BROKER_EPOCH,
-NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
+v1 adds the broker's offline log directories, and v2 its cordoned log directories.
+
+Errors: STALE_BROKER_EPOCH, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 
 async def handle(broker: Broker, request: Request, message: BrokerHeartbeatRequest) -> Message:
-    """Renew a broker's session; fence it, unfence it or let it stop."""
+    """Renew a broker's session, and decide whether to fence it, unfence it or let it shut down."""
     if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
         return BrokerHeartbeatResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     response = cast(BrokerHeartbeatResponse, await broker.controller_role.handle(message))

@@ -1,8 +1,9 @@
 """BrokerRegistration (key 62), versions 0-4; controller listeners (KIP-631).
 
-v2 log directories; v3 the epoch of the last clean stop (KIP-966). Errors: INCONSISTENT_CLUSTER_ID,
-DUPLICATE_BROKER_REGISTRATION, INVALID_REGISTRATION, UNSUPPORTED_VERSION, BROKER_ID_NOT_REGISTERED,
-NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
+v2 adds the broker's log directories. v3 adds the broker epoch of its last clean shutdown (KIP-966).
+
+Errors: INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION, INVALID_REGISTRATION,
+UNSUPPORTED_VERSION, BROKER_ID_NOT_REGISTERED, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations

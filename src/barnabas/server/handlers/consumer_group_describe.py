@@ -1,9 +1,10 @@
 """ConsumerGroupDescribe (key 69), versions 0-1; broker listeners. Consumer groups (KIP-848).
 
-v1 the protocol of each member. Errors, for each group: GROUP_AUTHORIZATION_FAILED,
-TOPIC_AUTHORIZATION_FAILED (a member has a topic that the client may not know of),
-UNSUPPORTED_VERSION (group.version 0), INVALID_GROUP_ID, GROUP_ID_NOT_FOUND, and those of a
-coordinator.
+v1 adds the protocol that each member uses.
+
+Errors for each group: GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED (a member has a topic
+that the client may not describe), UNSUPPORTED_VERSION (group.version 0), INVALID_GROUP_ID,
+GROUP_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

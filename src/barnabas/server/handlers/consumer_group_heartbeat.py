@@ -1,10 +1,12 @@
 """ConsumerGroupHeartbeat (key 68), versions 0-1; broker listeners. Consumer groups (KIP-848).
 
-v1 regular expressions (RE2 syntax), and members choose their ids (KIP-1082). Errors:
-GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION (group.version 0),
-INVALID_REQUEST, UNSUPPORTED_ASSIGNOR, INVALID_REGULAR_EXPRESSION, GROUP_ID_NOT_FOUND,
+v1 adds subscriptions by regular expression, in RE2 syntax. From v1 on, members also choose their
+ids themselves (KIP-1082).
+
+Errors: GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION (group.version
+0), INVALID_REQUEST, UNSUPPORTED_ASSIGNOR, INVALID_REGULAR_EXPRESSION, GROUP_ID_NOT_FOUND,
 UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, UNRELEASED_INSTANCE_ID, FENCED_INSTANCE_ID,
-GROUP_MAX_SIZE_REACHED, and those of a coordinator.
+GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

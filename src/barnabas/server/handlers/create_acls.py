@@ -1,7 +1,9 @@
 """CreateAcls (key 30), versions 1-3; broker and controller listeners (KIP-140).
 
-v2 flexible; v3 user resources. Per entry: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED,
-INVALID_REQUEST, POLICY_VIOLATION, UNSUPPORTED_VERSION for a CIDR range below metadata.version 4.4-IV1.
+v2 is flexible, and v3 adds user resources.
+
+Errors for each entry: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_REQUEST,
+POLICY_VIOLATION, UNSUPPORTED_VERSION for a CIDR range below metadata.version 4.4-IV1.
 """
 
 from __future__ import annotations
@@ -25,9 +27,10 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: CreateAclsRequest
 ) -> CreateAclsResponse:
-    """Store the entries that are valid."""
+    """Store the valid ACLs of the request, and return an error for each invalid one."""
     slices, done = broker.slices, AclCreationResult(ErrorCode.NONE, None)
-    # Below this level a node may compare hosts as text, and would miss a deny. It is never lowered.
+    # Below this metadata.version, a node may compare hosts as text, and would ignore a DENY rule
+    # for a CIDR range. The version is never lowered, so stored ranges stay safe.
     has_ranges = broker.image.features.version >= MV_CIDR_ACLS
 
     def result(acl: Acl) -> AclCreationResult:

@@ -1,8 +1,10 @@
 """CreateDelegationToken (key 38), versions 1-3; broker and controller listeners (KIP-48).
 
-v2 flexible; v3 tokens for other users (KIP-373). Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
-DELEGATION_TOKEN_AUTHORIZATION_FAILED, DELEGATION_TOKEN_AUTH_DISABLED, INVALID_PRINCIPAL_TYPE,
-POLICY_VIOLATION for too many tokens or too long names.
+v2 is flexible, and v3 adds tokens for other users (KIP-373).
+
+Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+DELEGATION_TOKEN_AUTH_DISABLED, INVALID_PRINCIPAL_TYPE, POLICY_VIOLATION (too many tokens, or names
+that are too long).
 """
 
 from __future__ import annotations
@@ -62,7 +64,11 @@ async def handle(
 
 
 def _check_other_owner(broker: Broker, request: Request, owner: Principal) -> None:
-    """A token for a reserved user would get around the ban on setting that user's password."""
+    """Raise `KafkaError` unless the client may create a token that another user owns.
+
+    Reserved users are always refused, because a token would get around the ban on setting their
+    passwords.
+    """
     reserved = {name.strip() for name in broker.config.get_str(RESERVED_USERS).split(";")}
     if owner.name in reserved or not broker.allowed.resource(
         request, Operation.CREATE_TOKENS, ResourceType.USER, str(owner)

@@ -1,9 +1,12 @@
 """CreateTopics (key 19), versions 2-7; broker and controller listeners.
 
-v4 partitions and replication factor -1 mean the defaults; v5 flexible, effective configs in the
-response; v6 quota error; v7 topic id. Per topic: TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION,
-INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG,
-INVALID_REQUEST, TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION, THROTTLING_QUOTA_EXCEEDED.
+From v4 on, a partition count or replication factor of -1 means the default. v5 is flexible, and
+returns the topic's effective configs. v6 adds THROTTLING_QUOTA_EXCEEDED, and v7 returns the topic
+id.
+
+Errors for each topic: TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS,
+INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, INVALID_REQUEST,
+TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION, THROTTLING_QUOTA_EXCEEDED.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ FEW_TOPICS: Final = 16
 async def handle(
     broker: Broker, request: Request, message: CreateTopicsRequest
 ) -> CreateTopicsResponse | None:
-    """Create what the principal may create."""
+    """Create the topics that the principal is authorised to create, and refuse the others."""
     if len(message.topics) > FEW_TOPICS and not await broker.response_limiter(request).begin(
         request, None
     ):

@@ -1,7 +1,9 @@
 """DeleteAcls (key 31), versions 1-3; broker and controller listeners (KIP-140).
 
-v2 flexible; v3 user resources. Per filter: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED,
-INVALID_REQUEST, POLICY_VIOLATION.
+v2 is flexible, and v3 adds user resources.
+
+Errors for each filter: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_REQUEST,
+POLICY_VIOLATION.
 """
 
 from __future__ import annotations

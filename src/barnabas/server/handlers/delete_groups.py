@@ -1,8 +1,11 @@
 """DeleteGroups (key 42), versions 0-3; broker listeners.
 
-v2 flexible; v3 an error message for each group, which only GROUP_DELETION_FAILED has. Errors, for
-each group: GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND,
-UNKNOWN_SERVER_ERROR for tombstones beyond `max.message.bytes`, and those of a coordinator.
+v2 is flexible. v3 adds an error message for each group, which is used only with
+GROUP_DELETION_FAILED.
+
+Errors for each group: GROUP_AUTHORIZATION_FAILED, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND,
+UNKNOWN_SERVER_ERROR (the group's tombstones exceed `max.message.bytes`), and coordinator errors
+such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DeleteGroupsRequest
 ) -> DeleteGroupsResponse:
-    """Delete groups without members, and their offsets."""
+    """Delete empty groups, together with their offsets."""
     results = []
     async for group_id in broker.slices.each(await broker.slices.distinct(message.groups_names)):
         error = ErrorCode.NONE

@@ -1,10 +1,12 @@
 """DeleteRecords (key 21), versions 0-2; broker listeners.
 
-v2 flexible. The log start moves at once; the next retention run deletes whole segments below it.
-The response waits until `log-start-offset-checkpoint` is synced and every follower on a live broker
-reports the same start, or until the timeout. Per partition: TOPIC_AUTHORIZATION_FAILED,
-UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION (internal topics), NOT_LEADER_OR_FOLLOWER,
-KAFKA_STORAGE_ERROR, POLICY_VIOLATION (compacted only), OFFSET_OUT_OF_RANGE, REQUEST_TIMED_OUT.
+The log start offset moves immediately. The next retention run deletes the segments that lie
+entirely below it. The response waits until `log-start-offset-checkpoint` is synced and every
+follower on a live broker reports the new start, or until the timeout. v2 is flexible.
+
+Errors for each partition: TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
+INVALID_TOPIC_EXCEPTION (internal topics), NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
+POLICY_VIOLATION (`cleanup.policy` is only `compact`), OFFSET_OUT_OF_RANGE, REQUEST_TIMED_OUT.
 """
 
 from __future__ import annotations
@@ -64,7 +66,8 @@ async def handle(
                 hosted = hosted.error() or ErrorCode.REQUEST_TIMED_OUT
             result.error_code = hosted if isinstance(hosted, ErrorCode) else _delete(hosted, offset)
             if isinstance(hosted, HostedPartition) and not result.error_code:
-                # Read it now: another request may raise it past the awaited checkpoint.
+                # Read the log start now. Later, another request may have raised it beyond the
+                # checkpoint that this request waits for.
                 result.low_watermark = hosted.log.earliest_offset
                 moved.append((hosted, result))
                 broker.replication.expect_report(hosted)

@@ -1,8 +1,9 @@
 """DeleteShareGroupOffsets (key 92), version 0; broker listeners. Share groups (KIP-932).
 
 Errors: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND,
-NON_EMPTY_GROUP, and those of a coordinator. For each topic: TOPIC_AUTHORIZATION_FAILED,
-UNKNOWN_TOPIC_OR_PARTITION (also if the group has no offsets of it), and those of the share coordinator.
+NON_EMPTY_GROUP, and coordinator errors such as NOT_COORDINATOR. Errors for each topic:
+TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION (also if the group has no offsets for the
+topic), and the share coordinator's errors.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DeleteShareGroupOffsetsRequest
 ) -> DeleteShareGroupOffsetsResponse:
-    """Forget what a group without members has consumed of some topics."""
+    """Delete an empty share group's offsets and delivery state for some topics."""
     try:
         check_named_group(broker, request, Operation.DELETE, message.group_id)
         return DeleteShareGroupOffsetsResponse(responses=await _delete(broker, request, message))

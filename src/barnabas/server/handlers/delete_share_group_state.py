@@ -1,7 +1,9 @@
 """DeleteShareGroupState (key 86), version 0; broker listeners. Needs ClusterAction.
 
-A group coordinator deletes share partitions.
-Errors, for each partition: UNKNOWN_TOPIC_OR_PARTITION, and those of a coordinator.
+A group coordinator sends this request to delete the state of share partitions.
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, and coordinator errors such as
+NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """DeleteTopics (key 20), versions 1-6; broker and controller listeners.
 
-v4 flexible; v5 messages; v6 by name or id. Per topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
-TOPIC_AUTHORIZATION_FAILED, TOPIC_DELETION_DISABLED, INVALID_REQUEST, THROTTLING_QUOTA_EXCEEDED.
+v4 is flexible, and v5 adds error messages. From v6 on, a topic can be given by name or by id.
+
+Errors for each topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED,
+TOPIC_DELETION_DISABLED, INVALID_REQUEST, THROTTLING_QUOTA_EXCEEDED.
 """
 
 from __future__ import annotations
@@ -27,14 +29,15 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 QUOTA_ERROR_FROM: Final = 5
-#: A deletion costs as much as this many records: it closes logs and renames directories.
+#: How many metadata records a deletion counts as when a request is split into chunks. A deletion is
+#: expensive because it closes logs and renames directories.
 DELETION_WEIGHT: Final = 4
 
 
 async def handle(
     broker: Broker, request: Request, message: DeleteTopicsRequest
 ) -> DeleteTopicsResponse:
-    """Delete what the principal may delete."""
+    """Delete the topics that the principal is authorised to delete, and refuse the others."""
     refused: list[DeletableTopicResult] = []
     if request.api_version >= 6:
         message.topics, _ = await broker.slices.split(
@@ -97,13 +100,16 @@ async def _delete(
         return len(delete_topics(image, settings, DeleteTopicsRequest(list(topics))).records)
 
     def given(entry: DeleteTopicState) -> object:
-        """An entry with neither name nor id, or with both, gets a result of its own."""
+        """The key of an entry's result: its name or its id.
+
+        An entry with neither, or with both, gets a unique key and so a separate result.
+        """
         if (entry.name is None) == (entry.topic_id == uuids.ZERO):
             return id(entry)
         return entry.name or entry.topic_id
 
     def named(entry: DeleteTopicState) -> object:
-        """A topic that is listed both by name and by id counts as one."""
+        """The key for finding duplicates. A topic listed by name and also by id gets one key."""
         topic = broker.image.topics.by_name.get(entry.name or "") if by_id else None
         return topic.id if topic is not None and topic.id in by_id else given(entry)
 

@@ -1,6 +1,8 @@
 """DescribeAcls (key 29), versions 1-3; broker and controller listeners (KIP-140).
 
-v2 flexible; v3 user resources. Errors: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_REQUEST.
+v2 is flexible, and v3 adds user resources.
+
+Errors: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_REQUEST.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DescribeAclsRequest
 ) -> DescribeAclsResponse:
-    """The entries that a filter matches, by resource pattern."""
+    """List the ACLs that match a filter, grouped by resource pattern."""
     check_filter(message)
     try:
         check_access(broker, request, Operation.DESCRIBE)

@@ -1,6 +1,8 @@
 """DescribeClientQuotas (key 48), versions 0-1; broker listeners (KIP-546).
 
-v1 flexible. Top level: INVALID_REQUEST, UNSUPPORTED_VERSION (an unknown type of entity),
+v1 is flexible.
+
+Top-level errors: INVALID_REQUEST, UNSUPPORTED_VERSION (an unknown type of entity),
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
@@ -35,7 +37,7 @@ SPECIFIED: Final = 2
 async def handle(
     broker: Broker, request: Request, message: DescribeClientQuotasRequest
 ) -> DescribeClientQuotasResponse:
-    """The quotas of the entities that match all components."""
+    """List the quotas of the entities that match all components of the request's filter."""
     if not broker.allowed.cluster(request, Operation.DESCRIBE_CONFIGS):
         return _refuse(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
     try:
@@ -54,7 +56,11 @@ async def handle(
 
 
 def _filter(components: list[ComponentData]) -> tuple[dict[str, str | None], set[str]]:
-    """The names to match, by entity type (None: the default entity), and the required types."""
+    """Validate the filter's components, and return them as `(names, types)`.
+
+    `names` has the name that an entity must have for each entity type, where None means the default
+    entity. `types` has the entity types that must be present with any name.
+    """
     names: dict[str, str | None] = {}
     types: set[str] = set()
     for component in components:

@@ -1,7 +1,8 @@
 """DescribeCluster (key 60), versions 0-2; broker and controller listeners.
 
-v1 endpoint type (KIP-919); v2 fenced brokers. Errors: UNSUPPORTED_ENDPOINT_TYPE,
-MISMATCHED_ENDPOINT_TYPE, INVALID_REQUEST.
+v1 adds the endpoint type (KIP-919), and v2 can include fenced brokers.
+
+Errors: UNSUPPORTED_ENDPOINT_TYPE, MISMATCHED_ENDPOINT_TYPE, INVALID_REQUEST.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ CONTROLLERS: Final = 2
 def handle(
     broker: Broker, request: Request, message: DescribeClusterRequest
 ) -> DescribeClusterResponse:
-    """Nodes of one kind, as this listener's clients reach them."""
+    """List the brokers or the controllers, with their addresses for the client's listener."""
     on_controller = request.connection.on_controller
     wanted = message.endpoint_type
     if wanted not in (BROKERS, CONTROLLERS):

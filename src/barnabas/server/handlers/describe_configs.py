@@ -1,9 +1,12 @@
 """DescribeConfigs (key 32), versions 1-4; broker and controller listeners.
 
-v1 synonyms; v3 type and documentation; v4 flexible. Per resource: UNKNOWN_TOPIC_OR_PARTITION,
-INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (another broker, unknown type), TOPIC_AUTHORIZATION_FAILED,
+v1 adds synonyms, v3 adds each config's type and documentation, and v4 is flexible. The
+documentation of supported configs is Barnabas's text. For all other configs it is null.
+
+Errors for each resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, INVALID_REQUEST
+(another broker's id, or an unknown resource type), TOPIC_AUTHORIZATION_FAILED,
 CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, THROTTLING_QUOTA_EXCEEDED (see
-`EXTRA_BYTES`). Supported configs have our own documentation; the rest have null.
+`EXTRA_BYTES`).
 """
 
 from __future__ import annotations
@@ -51,9 +54,10 @@ if TYPE_CHECKING:
 FEW: Final = 10
 #: How many config results are cached and shared within one response.
 CACHED_RESULTS: Final = 1_000
-#: The bytes allowed in a response beyond one description of each topic and configured resource. A
-#: limit is needed because any name is a valid group, and a resource can be repeated with other
-#: keys.
+#: Limits the size of a response. The first description of each topic, and of each resource that has
+#: stored configs, is free. All other descriptions together may take this many bytes. Without the
+#: limit a response would be unbounded, because any name is a valid group, and a resource can be
+#: repeated with different config keys.
 EXTRA_BYTES: Final = 8 << 20
 #: The size of a config or synonym without its strings.
 ENTRY_BYTES: Final = 16
@@ -61,13 +65,13 @@ ENTRY_BYTES: Final = 16
 BROKER_AT_ONCE: Final = 4
 
 UNSET_MESSAGE: Final = ""
-"""What Kafka leaves in the field when it sets no message: the default of the schema, not null."""
+"""The error message that Kafka sends when it has none: the schema's default, not null."""
 
 
 async def handle(
     broker: Broker, request: Request, message: DescribeConfigsRequest
 ) -> DescribeConfigsResponse | None:
-    """Effective values and where they come from; each resource once, however often it is named."""
+    """Describe each resource's effective configs and their sources. Duplicates get one result."""
     # As in Kafka, one unknown type fails the whole request.
     slices = broker.slices
     _, unknown = await slices.split(lambda r: r.resource_type in KNOWN_TYPES, message.resources)
@@ -87,12 +91,13 @@ async def handle(
     large = len(distinct) > FEW or any(_is_whole_node(each) for each in distinct.values())
     if large and not await broker.response_limiter(request).begin(request, None):
         return None
-    # Most configs are the same for all resources: one object for each.
+    # Most configs have the same value for all resources, so those resources share one result
+    # object.
     result = lru_cache(CACHED_RESULTS)(_result)
     results = []
     described: dict[tuple[int, str], None] = {}
     extra_left = EXTRA_BYTES
-    # A topic takes half a millisecond.
+    # Describing a topic takes half a millisecond, so check the time slice after each resource.
     async for resource in slices.each(distinct.values(), at_once=1):
         key = resource.resource_type, resource.resource_name
         extra = key in described or not _is_bounded(broker, *key)
@@ -110,7 +115,7 @@ async def handle(
 
 
 def _is_bounded(broker: Broker, kind: int, name: str) -> bool:
-    """Whether the number of such resources is bounded by what the cluster stores."""
+    """Whether the resource is a topic or has stored configs. A client cannot make those up."""
     return kind == TOPIC or (kind, name) in broker.image.configs.resources
 
 
@@ -142,7 +147,8 @@ async def _describe(
         text = UNSET_MESSAGE if unset else refused.message
         return DescribeConfigsResult(refused.code, text, kind, name)
     texts = _texts(kind) if message.include_documentation else {}
-    none = "" if kind == BROKER_LOGGER else None  # Kafka leaves that one at its default
+    # Kafka sends empty documentation for a logger (the schema's default), not null.
+    none = "" if kind == BROKER_LOGGER else None
     at_once = BROKER_AT_ONCE if kind == BROKER else 2 * SLICE
     configs = [
         result(entry, message.include_synonyms, texts.get(entry.name, none))
@@ -182,7 +188,7 @@ def _check_name(name: str) -> None:
 
 
 def _texts(resource_type: int) -> Mapping[str, str]:
-    from barnabas.server.config import descriptions  # seldom asked for
+    from barnabas.server.config import descriptions  # imported late: clients rarely want it
 
     return {TOPIC: descriptions.TOPIC, BROKER: descriptions.BROKER}.get(resource_type, {})
 

@@ -1,8 +1,9 @@
 """DescribeDelegationToken (key 41), versions 1-3; broker and controller listeners (KIP-48).
 
-v2 flexible; v3 the requester of each token (KIP-373). Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
-DELEGATION_TOKEN_AUTH_DISABLED. As in Kafka, a controller listener lists the API and answers
-UNKNOWN_SERVER_ERROR.
+v2 is flexible, and v3 adds the requester of each token (KIP-373).
+
+Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED. As in Kafka, a
+controller listener advertises this API but responds with UNKNOWN_SERVER_ERROR.
 """
 
 from __future__ import annotations
@@ -28,7 +29,11 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DescribeDelegationTokenRequest
 ) -> DescribeDelegationTokenResponse:
-    """List the tokens, with their secrets, that the client has a part in or may describe."""
+    """List tokens with their secrets.
+
+    A client sees the tokens of which it is the owner, the requester or a renewer, and those that
+    ACLs let it describe.
+    """
     if request.connection.on_controller:
         return DescribeDelegationTokenResponse(ErrorCode.UNKNOWN_SERVER_ERROR)
     try:

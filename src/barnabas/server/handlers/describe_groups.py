@@ -1,8 +1,10 @@
 """DescribeGroups (key 15), versions 0-6; broker listeners. Classic groups.
 
-v3 authorized operations (KIP-430); v4 instance ids; v5 flexible; v6 GROUP_ID_NOT_FOUND with a
-message (KIP-1043), before it an unknown group is in state Dead. Errors, for each group:
-GROUP_AUTHORIZATION_FAILED, and those of a coordinator.
+v3 adds authorized operations (KIP-430), v4 adds instance ids, and v5 is flexible. From v6 on, an
+unknown group gets GROUP_ID_NOT_FOUND with a message (KIP-1043). Earlier versions describe it as a
+group in state Dead.
+
+Errors for each group: GROUP_AUTHORIZATION_FAILED, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

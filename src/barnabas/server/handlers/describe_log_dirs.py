@@ -1,8 +1,10 @@
 """DescribeLogDirs (key 35), versions 1-5; broker listeners.
 
-v2 flexible; v3 top-level error; v4 space of the volume (KIP-827); v5 cordoned (KIP-1066).
-CLUSTER_AUTHORIZATION_FAILED, and per directory KAFKA_STORAGE_ERROR when it is offline.
-A request with the tag of `client/node_status.py` gets the node's status instead.
+v2 is flexible, and v3 adds a top-level error. v4 adds the volume's total and usable space
+(KIP-827), and v5 says whether a directory is cordoned (KIP-1066). A request with the tagged field
+`NODE_STATUS` (`client/node_status.py`) gets the node's status instead of its directories.
+
+Errors: CLUSTER_AUTHORIZATION_FAILED, and KAFKA_STORAGE_ERROR for each directory that is offline.
 """
 
 from __future__ import annotations
@@ -33,14 +35,15 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.directory_moves import Move
     from barnabas.wire.partitions import TopicPartition
 
-#: Reading a partition's file sizes costs as much as this many elements, and takes a thread from logs.
+#: How many elements each partition counts as towards the response limiter's allowance. Reading a
+#: partition's file sizes is expensive, and occupies a thread that the logs also need.
 DISK_ELEMENTS: Final = 32
 
 
 async def handle(
     broker: Broker, request: Request, message: DescribeLogDirsRequest
 ) -> DescribeLogDirsResponse:
-    """Every log directory with the sizes of the partitions that were asked for (null: of all)."""
+    """Describe each log directory, with the sizes of the requested partitions (null means all)."""
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
         return DescribeLogDirsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     if find_tag(message.unknown_tags, NODE_STATUS) is not None:
@@ -117,9 +120,8 @@ def _partition(
     if move is not None and hosted is not None:
         copied = max(hosted.log.log_start_offset, move.copy.offset if move.copy else 0)
         lag = max(0, hosted.log.end_offset - copied)
-    elif (
-        hosted is not None and hosted.log.access.serves
-    ):  # the journal may have more than the files
+    elif hosted is not None and hosted.log.access.serves:
+        # The journal may hold records that are not in the segment files yet.
         size = max(size, known_size(hosted.log) or size + hosted.log.pending_bytes)
     described = DescribeLogDirsPartition(key[1], size, lag, is_future_key=move is not None)
     if broker.tiers is not None and move is None and (remote := broker.tiers.remote_size(hosted)):

@@ -1,7 +1,7 @@
 """DescribeProducers (key 61), version 0; broker listeners (KIP-664).
 
-Per partition: INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
-NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
+Errors for each partition: INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED,
+UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR.
 """
 
 from __future__ import annotations
@@ -29,8 +29,10 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DescribeProducersRequest
 ) -> DescribeProducersResponse:
-    """The active producers of each partition and their open transactions. A partition that is named
-    twice is described once."""
+    """List each partition's active producers and their open transactions.
+
+    A partition that is named twice is described once.
+    """
     topics = []
     wanted: dict[str, list[int]] = {}
     slices = broker.slices
@@ -76,7 +78,7 @@ async def _partition(broker: Broker, name: str, index: int) -> PartitionResponse
     states = [
         _state(producers[producer])
         async for producer in broker.slices.each(sorted(producers))
-        if producer in producers  # else it has expired meanwhile
+        if producer in producers  # it may have expired between time slices
     ]
     return PartitionResponse(index, active_producers=states)
 

@@ -1,8 +1,10 @@
-"""DescribeQuorum (key 55), versions 0-2; broker and controller listeners (KIP-595, KIP-836, KIP-853).
+"""DescribeQuorum (key 55), versions 0-2; broker and controller listeners (KIP-595).
 
-v1 times of the last fetch; v2 directory ids, listeners of the voters, messages. Top level:
-CLUSTER_AUTHORIZATION_FAILED; per partition: UNKNOWN_TOPIC_OR_PARTITION unless exactly the metadata
-partition is asked for, NOT_LEADER_OR_FOLLOWER.
+v1 adds the time of each replica's last fetch (KIP-836). v2 adds directory ids, the voters'
+listeners and error messages (KIP-853).
+
+Top-level error: CLUSTER_AUTHORIZATION_FAILED. Errors for each partition: NOT_LEADER_OR_FOLLOWER,
+and UNKNOWN_TOPIC_OR_PARTITION unless the request names only the metadata partition.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
 def handle(
     broker: Broker, request: Request, message: DescribeQuorumRequest
 ) -> DescribeQuorumResponse:
-    """Leader, epoch, high watermark, and how far each replica of the metadata log is."""
+    """Describe the metadata log's leader, epoch and high watermark, and each replica's progress."""
     try:
         quorum = quorum_of(broker, request, Operation.DESCRIBE)
     except KafkaError as error:

@@ -1,9 +1,11 @@
 """DescribeShareGroupOffsets (key 90), versions 0-1; broker listeners. Share groups (KIP-932).
 
-v1 lag (KIP-1226): the unfinished offsets that the log still has, or -1 if that is unknown.
-A partition that does not exist has start offset -1. Errors, for each group: UNSUPPORTED_VERSION,
-GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, and those of a coordinator. For each partition:
-TOPIC_AUTHORIZATION_FAILED, and those of the share coordinator.
+v1 adds the lag (KIP-1226). That is the number of offsets still in the log that the group has not
+finished, or -1 if it is unknown. A partition that does not exist has the start offset -1.
+
+Errors for each group: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, and
+coordinator errors such as NOT_COORDINATOR. Errors for each partition: TOPIC_AUTHORIZATION_FAILED,
+and the share coordinator's errors.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ LAG_FROM: Final = 1
 async def handle(
     broker: Broker, request: Request, message: DescribeShareGroupOffsetsRequest
 ) -> DescribeShareGroupOffsetsResponse:
-    """The start offsets and lag of some partitions of groups, or of all that they have."""
+    """Return each group's start offsets and lag, for the named partitions or for all of them."""
     groups = []
     async for wanted in broker.slices.each(message.groups):
         group = DescribeShareGroupOffsetsResponseGroup(wanted.group_id)

@@ -1,8 +1,11 @@
-"""DescribeTopicPartitions (key 75), version 0; broker listeners (KIP-966). Paged by a cursor.
+"""DescribeTopicPartitions (key 75), version 0; broker listeners (KIP-966).
 
-Per topic: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED,
-INVALID_REQUEST (cursor outside the topics asked for, or negative). No error per partition: one whose
-leader cannot be reached has leader -1.
+Responses are paged with a cursor. Partitions never have an error: a partition whose leader cannot
+be reached has leader -1.
+
+Errors for each topic: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION,
+TOPIC_AUTHORIZATION_FAILED, INVALID_REQUEST (the cursor names a topic that was not requested, or a
+negative partition).
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: DescribeTopicPartitionsRequest
 ) -> DescribeTopicPartitionsResponse | None:
-    """Topics by name, from the cursor on, up to a number of partitions."""
+    """Return one page of topics, sorted by name, from the cursor up to the partition limit."""
     cursor, slices = message.cursor, broker.slices
     start = cursor.topic_name if cursor is not None else ""
     everything = not message.topics

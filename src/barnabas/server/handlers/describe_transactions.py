@@ -1,7 +1,9 @@
 """DescribeTransactions (key 65), version 0; broker listeners (KIP-664).
 
-Errors, for each transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST,
-TRANSACTIONAL_ID_NOT_FOUND, and those of a coordinator. Topics that may not be described are left out.
+Topics that the client may not describe are left out.
+
+Errors for each transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST,
+TRANSACTIONAL_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

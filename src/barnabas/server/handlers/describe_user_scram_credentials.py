@@ -1,8 +1,11 @@
 """DescribeUserScramCredentials (key 50), version 0; broker and controller listeners (KIP-554).
 
-Returns mechanisms and iterations. Only a super user's backup gets salts and keys. Top level:
-CLUSTER_AUTHORIZATION_FAILED; UNKNOWN_SERVER_ERROR at a controller, which in Kafka lists this API and
-does not serve it. Per user: RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
+Returns each user's mechanisms and iteration counts. Salts and keys are returned only to a super
+user that sends the tagged field `LOGINS`, as a backup does.
+
+Top-level errors: CLUSTER_AUTHORIZATION_FAILED, and UNKNOWN_SERVER_ERROR on a controller listener.
+Kafka's controllers also advertise this API without serving it. Errors for each user:
+RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ log = logging.getLogger("barnabas.server")
 async def handle(
     broker: Broker, request: Request, message: DescribeUserScramCredentialsRequest
 ) -> DescribeUserScramCredentialsResponse:
-    """The credentials of some users, or of all."""
+    """Describe the credentials of the named users, or of all users if none is named."""
     if find_tag(message.unknown_tags, LOGINS) is not None and not request.connection.on_controller:
         return await _logins(broker, request)
     if not broker.allowed.cluster(request, Operation.DESCRIBE):
@@ -63,16 +66,20 @@ async def handle(
 
 
 async def _logins(broker: Broker, request: Request) -> DescribeUserScramCredentialsResponse:
-    """No ACL gives this right, and a delegation token does not pass it on.
+    """Return all SCRAM credentials, with salts and keys, and the files of `--secure`, for a backup.
 
-    ANONYMOUS is often a super user for the sake of a PLAINTEXT listener between the nodes.
+    Only a super user that has logged in as itself gets them. No ACL grants this right, and a
+    delegation token does not pass it on. ANONYMOUS is refused too, because it is often made a super
+    user only so that nodes can talk over a PLAINTEXT listener.
     """
     principal, response = request.principal, DescribeUserScramCredentialsResponse()
     own_login = principal != ANONYMOUS and not principal.token_authenticated
     if not own_login or str(principal) not in super_users(broker.config):
         log.warning("refused the logins to %r from %s", str(principal), request.client_host)
         response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        response.error_message = "Only a user in super.users may, with its own login."
+        response.error_message = (
+            "Only a user in super.users may read the logins, with its own login and not a token."
+        )
         return response
     try:
         files = await broker.context.ports.executor.run(lambda: _secure_files(broker))
@@ -92,7 +99,10 @@ async def _logins(broker: Broker, request: Request) -> DescribeUserScramCredenti
 
 
 def _secure_files(broker: Broker) -> dict[str, str]:
-    """The static config names the folder, so no request can point at another. Blocks."""
+    """Read the files that `--secure` created, if the node has them. Blocks on the disk.
+
+    The folder comes from the static config, so no request can redirect the read to another folder.
+    """
     folder, name = posixpath.split(broker.config.static.get("ssl.truststore.location", ""))
     disk, files = broker.context.ports.disk, {}
     if name in SECURE_FILES and disk.exists(posixpath.join(folder, SECURE_FILES[-1])):

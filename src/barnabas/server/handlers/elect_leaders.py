@@ -1,9 +1,11 @@
 """ElectLeaders (key 43), versions 0-2; broker and controller listeners (KIP-183, KIP-460).
 
-v0 preferred elections only; v1 kinds of election, an error for the whole; v2 flexible. Per partition:
-ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE, ELIGIBLE_LEADERS_NOT_AVAILABLE,
-UNKNOWN_TOPIC_OR_PARTITION. Top level, and then per partition, too: INVALID_REQUEST (kind of election),
-POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
+v0 has only preferred elections. v1 adds the election type and a top-level error, and v2 is
+flexible.
+
+Errors for each partition: ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE,
+ELIGIBLE_LEADERS_NOT_AVAILABLE, UNKNOWN_TOPIC_OR_PARTITION. Top-level errors, which are repeated for
+each partition: INVALID_REQUEST (kind of election), POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations

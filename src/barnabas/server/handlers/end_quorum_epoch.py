@@ -1,7 +1,9 @@
 """EndQuorumEpoch (key 54), versions 0-1; controller listeners (KIP-595, KIP-853).
 
-v1 directory ids. Top level: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
-INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET.
+v1 adds directory ids.
+
+Top-level errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST. Errors for
+the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ if TYPE_CHECKING:
 
 
 async def handle(broker: Broker, request: Request, message: EndQuorumEpochRequest) -> Message:
-    """The leader resigns: hold an election soon."""
+    """Handle the quorum leader's resignation by holding an election soon."""
     return await ask_quorum(
         broker,
         request,

@@ -1,9 +1,11 @@
 """EndTxn (key 26), versions 0-5; broker listeners (KIP-98).
 
-v2 PRODUCER_FENCED; v3 flexible; v4 TRANSACTION_ABORTABLE; v5 the next epoch of the producer
-(KIP-890). Errors: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST, INVALID_PRODUCER_ID_MAPPING,
+v2 adds PRODUCER_FENCED, v3 is flexible, and v4 adds TRANSACTION_ABORTABLE. v5 returns the
+producer's next epoch (KIP-890).
+
+Errors: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST, INVALID_PRODUCER_ID_MAPPING,
 PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH), CONCURRENT_TRANSACTIONS, INVALID_TXN_STATE, and
-those of a coordinator.
+coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -21,12 +23,12 @@ if TYPE_CHECKING:
 
 FENCED_FROM: Final = 2
 BUMPS_FROM: Final = 5
-#: transaction.version that the client uses, below v5 and from it on.
+#: The transaction.version that a request implies: `PLAIN` before v5, and `BUMPING` from v5 on.
 PLAIN, BUMPING = 0, 2
 
 
 async def handle(broker: Broker, request: Request, message: EndTxnRequest) -> EndTxnResponse:
-    """Commit or abort."""
+    """Commit or abort a transaction."""
     transactional_id = message.transactional_id
     if not broker.allowed.resource(
         request, Operation.WRITE, ResourceType.TRANSACTIONAL_ID, transactional_id
@@ -34,7 +36,7 @@ async def handle(broker: Broker, request: Request, message: EndTxnRequest) -> En
         return EndTxnResponse(error_code=ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     version = BUMPING if request.api_version >= BUMPS_FROM else PLAIN
     try:
-        if version == BUMPING:  # which may need a new producer id
+        if version == BUMPING:  # bumping the epoch may need a new producer id
             await broker.producer_ids.ready()
         response: EndTxnResponse = await broker.coordinators.transactions.ask(
             transactional_id,

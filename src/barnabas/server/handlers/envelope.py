@@ -1,8 +1,10 @@
 """Envelope (key 58), version 0; controller listeners (KIP-590).
 
-A client's request that a broker has forwarded; it is authorised as the client's. Errors:
-CLUSTER_AUTHORIZATION_FAILED, NOT_CONTROLLER, PRINCIPAL_DESERIALIZATION_FAILURE, INVALID_REQUEST,
-UNSUPPORTED_VERSION.
+An envelope wraps a client's request that a broker has forwarded. The wrapped request is authorised
+with the client's principal.
+
+Errors: CLUSTER_AUTHORIZATION_FAILED, NOT_CONTROLLER, PRINCIPAL_DESERIALIZATION_FAILURE,
+INVALID_REQUEST, UNSUPPORTED_VERSION.
 """
 
 from __future__ import annotations

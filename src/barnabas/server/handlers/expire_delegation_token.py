@@ -1,6 +1,8 @@
 """ExpireDelegationToken (key 40), versions 1-2; broker and controller listeners (KIP-48).
 
-v2 flexible. Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED,
+v2 is flexible.
+
+Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED,
 DELEGATION_TOKEN_NOT_FOUND, DELEGATION_TOKEN_OWNER_MISMATCH, DELEGATION_TOKEN_EXPIRED.
 """
 
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: ExpireDelegationTokenRequest
 ) -> Message:
-    """Set a token's expiry or remove it, for its owner or one of its renewers."""
+    """Change a token's expiry time, or remove the token. Only its owner and its renewers may."""
     try:
         check_login(request)
     except KafkaError as error:

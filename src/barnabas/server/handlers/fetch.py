@@ -1,10 +1,20 @@
 """Fetch (key 1), versions 4-18; broker listeners, and the metadata log on controller listeners.
 
-v5 log start offset; v7 sessions (KIP-227); v9 leader epochs (KIP-320); v11 rack; v12 flexible,
-diverging epochs (KIP-595); v13 topic ids (KIP-516); v15 replica state; v16 leader hints (KIP-951);
-v18 high watermark (KIP-1166). Per partition: OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION,
-UNKNOWN_TOPIC_ID, NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
-KAFKA_STORAGE_ERROR, TOPIC_AUTHORIZATION_FAILED. Top level: FETCH_SESSION_ID_NOT_FOUND,
+Changes by version:
+
+- v5: the log start offset
+- v7: fetch sessions (KIP-227)
+- v9: leader epochs (KIP-320)
+- v11: the client's rack
+- v12: flexible, and diverging epochs (KIP-595)
+- v13: topic ids (KIP-516)
+- v15: the replica state
+- v16: leader hints (KIP-951)
+- v18: the follower's high watermark (KIP-1166)
+
+Errors for each partition: OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
+NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, KAFKA_STORAGE_ERROR,
+TOPIC_AUTHORIZATION_FAILED. Top-level errors: FETCH_SESSION_ID_NOT_FOUND,
 INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
 """
 
@@ -33,12 +43,16 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Payload, Request
 
-#: The most elements that the generated codec decodes without a pause.
+#: The most elements that the generated codec decodes without yielding to the event loop.
 DECODED_AT_ONCE = AT_ONCE // 4
 
 
 def handle(broker: Broker, request: Request) -> Payload | None:
-    """Read the request, and leave the rest to `datapath/handlers/fetch.py`."""
+    """Parse the request, and pass it to `datapath/handlers/fetch.py`.
+
+    The compiled `read_fetch` parses ordinary requests. The generated codec decodes the rest. On a
+    controller listener the request goes to `common/metadata_fetch.py` instead.
+    """
     version = request.api_version
     if not request.connection.on_controller:
         wanted = read_fetch(request.frame, request.body, version)
@@ -49,7 +63,8 @@ def handle(broker: Broker, request: Request) -> Payload | None:
             FetchRequest, version, request.view, request.body, budget=DECODED_AT_ONCE
         )
     except ProtocolError:
-        if request.size <= DECODED_AT_ONCE:  # too short for more elements, so it is malformed
+        # The frame is too short to have exceeded the element budget, so it is malformed.
+        if request.size <= DECODED_AT_ONCE:
             raise
         # Create the decoder now: the request drops its frame before the task starts.
         reading = request.decode_in_slices(FetchRequest)
@@ -88,7 +103,7 @@ def _replica_id(message: FetchRequest, version: int) -> int:
 
 
 def as_wanted(message: FetchRequest, version: int) -> WantedFetch:
-    """A request that the generated codec has read, in the form of `read_fetch`."""
+    """Convert a decoded `FetchRequest` to the `WantedFetch` that `read_fetch` would return."""
     fetch, by_id = WantedFetch(), version >= IDS_FROM
     fetch.replica_id = _replica_id(message, version)
     fetch.replica_epoch = message.replica_state.replica_epoch

@@ -1,9 +1,10 @@
 """FetchSnapshot (key 59), versions 0-1; controller listeners (KIP-630, KIP-853).
 
-v1 directory ids and the leader's address. Top level: CLUSTER_AUTHORIZATION_FAILED,
-INCONSISTENT_CLUSTER_ID, INVALID_REQUEST, KAFKA_STORAGE_ERROR; for the partition:
-UNKNOWN_TOPIC_OR_PARTITION, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER,
-SNAPSHOT_NOT_FOUND, POSITION_OUT_OF_RANGE.
+v1 adds directory ids and the leader's address.
+
+Top-level errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST,
+KAFKA_STORAGE_ERROR. Errors for the partition: UNKNOWN_TOPIC_OR_PARTITION, FENCED_LEADER_EPOCH,
+UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER, SNAPSHOT_NOT_FOUND, POSITION_OUT_OF_RANGE.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: FetchSnapshotRequest
 ) -> FetchSnapshotResponse:
-    """A part of a snapshot of the metadata log."""
+    """Return one chunk of a snapshot of the metadata log."""
     try:
         return await _read_snapshot(broker, request, message)
     except KafkaError as error:

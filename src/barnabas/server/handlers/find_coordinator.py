@@ -1,10 +1,15 @@
 """FindCoordinator (key 10), versions 0-6; broker listeners.
 
-v1 key types; v3 flexible; v4 several keys, an error for each (KIP-699); v5 TRANSACTION_ABORTABLE; v6
-share coordinators (KIP-932), for brokers only. Errors: GROUP_AUTHORIZATION_FAILED,
-TRANSACTIONAL_ID_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE,
-INVALID_REQUEST for an unknown key type or a malformed share key.
-The internal topic is made when it is first asked for (`auto_creation`).
+A coordinator's internal topic is created by the first request that needs it
+(`controller/auto_creation.py`).
+
+v1 adds key types, and v3 is flexible. v4 takes several keys, and returns an error for each
+(KIP-699). v5 adds TRANSACTION_ABORTABLE. v6 adds share coordinators (KIP-932), which only brokers
+may look up.
+
+Errors: GROUP_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+CLUSTER_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST (an unknown key type or a
+malformed share key).
 """
 
 from __future__ import annotations
@@ -32,11 +37,12 @@ if TYPE_CHECKING:
 
 BATCHED_FROM: Final = 4
 SHARE_FROM: Final = 6
-#: group:topic id:partition
+#: The form of a share coordinator's key: `<group id>:<topic id>:<partition>`.
 _SHARE_KEY: Final = r"(?s).+:[\w-]{22}:-?[0-9]{1,10}"
 GROUP, TRANSACTION, SHARE = 0, 1, 2
 
-#: Key type -> its coordinator's topic, the resource type to authorize, the error when denied.
+#: For each key type: the coordinator's topic, the resource type to authorise, and the error if
+#: access is denied.
 _KINDS: Final = {
     GROUP: (CONSUMER_OFFSETS, ResourceType.GROUP, ErrorCode.GROUP_AUTHORIZATION_FAILED),
     TRANSACTION: (
@@ -50,7 +56,7 @@ _KINDS: Final = {
 async def handle(
     broker: Broker, request: Request, message: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
-    """Where the coordinators of some groups or transactional ids are."""
+    """Find the coordinators of groups, transactional ids or share partitions."""
     tried: set[str] = set()
     if request.api_version >= BATCHED_FROM:
         found = [
@@ -71,7 +77,10 @@ async def handle(
 async def _find(
     broker: Broker, request: Request, kind: int, key: str, tried: set[str]
 ) -> Coordinator:
-    """`tried` holds the internal topics that this request has already tried to create."""
+    """Find the coordinator of one key, and create its internal topic if that is missing.
+
+    `tried` holds the internal topics that this request has already tried to create.
+    """
     if kind == SHARE and request.api_version >= SHARE_FROM:
         topic = SHARE_STATE
         if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):

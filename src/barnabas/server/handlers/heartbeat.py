@@ -1,8 +1,10 @@
 """Heartbeat (key 12), versions 0-4; broker listeners. Classic groups.
 
-v3 static members; v4 flexible. Errors: INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED,
-UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, and those of a
-coordinator. A coordinator that is still loading returns no error, so the member stays.
+v3 adds static members, and v4 is flexible.
+
+Errors: INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
+ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, and coordinator errors such as NOT_COORDINATOR. A
+coordinator that is still loading returns no error, so that the member stays in its group.
 """
 
 from __future__ import annotations

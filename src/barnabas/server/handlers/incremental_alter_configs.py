@@ -1,9 +1,11 @@
 """IncrementalAlterConfigs (key 44), versions 0-1; broker and controller listeners (KIP-339).
 
-v1 flexible. Per resource: INVALID_CONFIG, INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION,
+The node that receives the request changes logger levels itself. The controller decides on all other
+configs. v1 is flexible.
+
+Errors for each resource: INVALID_CONFIG, INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION,
 BROKER_ID_NOT_REGISTERED, TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED,
-POLICY_VIOLATION, GROUP_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION. Levels of loggers are changed
-here; everything else is the controller's to decide.
+POLICY_VIOLATION, GROUP_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: IncrementalAlterConfigsRequest
 ) -> IncrementalAlterConfigsResponse:
-    """Set, delete, append to and subtract from single configs."""
+    """Apply SET, DELETE, APPEND and SUBTRACT operations to individual configs."""
     resources = message.resources
 
     def change_levels(resource: AlterConfigsResource) -> None:

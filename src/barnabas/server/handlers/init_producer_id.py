@@ -1,10 +1,13 @@
 """InitProducerId (key 22), versions 0-5; broker listeners (KIP-98).
 
-v2 flexible; v3 producer id and epoch of the caller (KIP-360); v4 PRODUCER_FENCED; v5
-TRANSACTION_ABORTABLE. Without a transactional id every call gives a new producer id with epoch 0.
+Without a transactional id, every request gets a new producer id with epoch 0.
+
+v2 is flexible, and v3 adds the caller's current producer id and epoch (KIP-360). v4 adds
+PRODUCER_FENCED, and v5 adds TRANSACTION_ABORTABLE.
+
 Errors: CLUSTER_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_REQUEST,
 INVALID_TRANSACTION_TIMEOUT, CONCURRENT_TRANSACTIONS, PRODUCER_FENCED (before v4
-INVALID_PRODUCER_EPOCH), and those of a coordinator.
+INVALID_PRODUCER_EPOCH), and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """InitializeShareGroupState (key 83), version 0; broker listeners. Needs ClusterAction.
 
-A group coordinator starts or resets share partitions.
-Errors, for each partition: UNKNOWN_TOPIC_OR_PARTITION, FENCED_STATE_EPOCH, and those of a coordinator.
+A group coordinator sends this request to create or reset the state of share partitions.
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, FENCED_STATE_EPOCH, and coordinator errors
+such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,10 +1,18 @@
 """JoinGroup (key 11), versions 0-9; broker listeners. Classic groups.
 
-v1 rebalance timeout; v4 MEMBER_ID_REQUIRED (KIP-394); v5 static members (KIP-345); v6 flexible; v7
-protocol type in the response; v8 reason; v9 skip_assignment (KIP-814). Errors: INVALID_GROUP_ID,
-GROUP_AUTHORIZATION_FAILED, INVALID_SESSION_TIMEOUT, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
-INCONSISTENT_GROUP_PROTOCOL, GROUP_MAX_SIZE_REACHED, MEMBER_ID_REQUIRED, REBALANCE_IN_PROGRESS, and
-those of a coordinator.
+Changes by version:
+
+- v1: the rebalance timeout
+- v4: MEMBER_ID_REQUIRED (KIP-394)
+- v5: static members (KIP-345)
+- v6: flexible
+- v7: the protocol type in the response
+- v8: the reason for joining
+- v9: `skip_assignment` (KIP-814)
+
+Errors: INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, INVALID_SESSION_TIMEOUT, UNKNOWN_MEMBER_ID,
+FENCED_INSTANCE_ID, INCONSISTENT_GROUP_PROTOCOL, GROUP_MAX_SIZE_REACHED, MEMBER_ID_REQUIRED,
+REBALANCE_IN_PROGRESS, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -24,7 +32,8 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 NULL_PROTOCOL_FROM: Final = 7
-#: The most member metadata that is sent to a leader whose connection has ended.
+#: The most bytes of member metadata to send to a group leader that has closed its side of the
+#: connection. Above this, the leader gets REBALANCE_IN_PROGRESS instead.
 ENDED_LEADER_BYTES: Final = 1 << 20
 
 

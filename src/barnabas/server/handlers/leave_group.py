@@ -1,8 +1,10 @@
 """LeaveGroup (key 13), versions 0-5; broker listeners. Classic groups.
 
-v3 several members, an error for each (KIP-345); v4 flexible; v5 reasons (KIP-800). Errors:
-INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, and those of a
-coordinator.
+v3 takes several members, and returns an error for each (KIP-345). v4 is flexible, and v5 adds the
+reason for leaving (KIP-800).
+
+Errors: INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, and
+coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ def handle(
 
 
 def _single_member(response: LeaveGroupResponse) -> LeaveGroupResponse:
-    """Before v3, the only member's error is the error of the response."""
+    """Convert a response to the format before v3, where the only member's error is top-level."""
     if response.members:
         return LeaveGroupResponse(error_code=response.members[0].error_code)
     return response

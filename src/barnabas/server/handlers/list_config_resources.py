@@ -1,7 +1,10 @@
 """ListConfigResources (key 74), versions 0-1; broker listeners (KIP-1000, KIP-1142).
 
-v0 client metrics subscriptions only; v1 the kinds asked for (none named: all). Errors:
-UNSUPPORTED_VERSION for a kind that the version does not know, CLUSTER_AUTHORIZATION_FAILED.
+v0 lists only client metrics subscriptions. v1 lists the requested resource types, or all types if
+the request names none.
+
+Errors: UNSUPPORTED_VERSION (a resource type that the version does not know),
+CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations
@@ -28,14 +31,17 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Request
 
-#: In the order in which Kafka lists them.
+#: The resource types, in the order in which Kafka lists them.
 _KINDS: Final = (GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC)
 
 
 async def handle(
     broker: Broker, request: Request, message: ListConfigResourcesRequest
 ) -> ListConfigResourcesResponse:
-    """Names of everything that has configs; groups and subscriptions only when some are set."""
+    """List the resources that have configs.
+
+    Groups and client metrics subscriptions are listed only if a config has been set on them.
+    """
     if not broker.allowed.cluster(request, Operation.DESCRIBE_CONFIGS):
         return ListConfigResourcesResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
     known = _KINDS if request.api_version >= 1 else (CLIENT_METRICS,)

@@ -1,7 +1,9 @@
 """ListGroups (key 16), versions 0-5; broker listeners.
 
-v3 flexible; v4 states (KIP-518); v5 types (KIP-848). Without Describe on the cluster only the groups
-are shown that may be described. Errors: those of a coordinator.
+A client without Describe on the cluster sees only the groups that it may describe. v3 is flexible,
+v4 adds group states (KIP-518), and v5 adds group types (KIP-848).
+
+The only errors are coordinator errors, such as COORDINATOR_LOAD_IN_PROGRESS.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: ListGroupsRequest
 ) -> ListGroupsResponse:
-    """All groups of this node's coordinators."""
+    """List the groups that this node coordinates."""
     found: list[ListedGroup] = []
     if CONSUMER_OFFSETS in broker.image.topics.by_name:
         groups = broker.coordinators.groups
@@ -40,7 +42,7 @@ async def handle(
                 )
             except KafkaError as error:
                 if error.code is ErrorCode.NOT_COORDINATOR:
-                    continue  # it has just moved: its groups are listed elsewhere
+                    continue  # the shard has just moved, and its new broker lists its groups
                 return ListGroupsResponse(error_code=error.code)
             broker.slices.expect(len(answer.groups))
             found += answer.groups

@@ -1,14 +1,25 @@
 """ListOffsets (key 2), versions 1-11; broker listeners.
 
-v2 isolation level; v4 leader epochs; v5 OFFSET_NOT_AVAILABLE; v6 flexible; v7 -3 max timestamp;
-v8 -4 earliest local; v9 -5 latest tiered; v10 time-out; v11 -6 earliest pending upload. Per
-partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH,
-UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE, UNSUPPORTED_VERSION, INVALID_REQUEST (duplicate),
-KAFKA_STORAGE_ERROR, TOPIC_AUTHORIZATION_FAILED, REQUEST_TIMED_OUT (the object store), and as with
-Kafka UNKNOWN_SERVER_ERROR for an unknown isolation level.
+Changes by version:
 
-Replica id -2 is Kafka's id for debugging tools. Any replica answers it, and LATEST is the end of that
-replica's log. One that does not lead names the epoch of its last record.
+- v2: the isolation level
+- v4: leader epochs
+- v5: OFFSET_NOT_AVAILABLE
+- v6: flexible
+- v7: the special timestamp -3, for the record with the largest timestamp
+- v8: the special timestamp -4, for the earliest local offset
+- v9: the special timestamp -5, for the latest tiered offset
+- v10: a timeout
+- v11: the special timestamp -6, for the earliest offset that waits for its upload
+
+Replica id -2 is Kafka's id for debugging tools. Any replica responds to it, and LATEST then means
+the end of that replica's log. A follower returns the leader epoch of its last record with that
+offset.
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH,
+UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE, UNSUPPORTED_VERSION, INVALID_REQUEST (a duplicate
+partition), KAFKA_STORAGE_ERROR, TOPIC_AUTHORIZATION_FAILED, REQUEST_TIMED_OUT (the object store is
+too slow). As in Kafka, an unknown isolation level gets UNKNOWN_SERVER_ERROR.
 """
 
 from __future__ import annotations
@@ -59,14 +70,14 @@ CONSUMER: Final = -1
 
 Topics: TypeAlias = dict[str, dict[int, ListOffsetsPartitionResponse]]
 Found = tuple[int, int, int]
-"""(offset, timestamp, leader epoch), each -1 when there is none."""
+"""The result of a lookup: offset, timestamp and leader epoch. A missing value is -1."""
 NOTHING: Final[Found] = (-1, -1, -1)
 
 
 async def handle(
     broker: Broker, request: Request, message: ListOffsetsRequest
 ) -> ListOffsetsResponse:
-    """Offsets by time, or by one of the special timestamps."""
+    """Look up each partition's offset for a timestamp, or for one of the special timestamps."""
     known = message.isolation_level in (READ_UNCOMMITTED, READ_COMMITTED)
     slices = broker.slices
     topics: Topics = {}
@@ -147,7 +158,8 @@ async def _find(
     if client:
         committed = message.isolation_level == READ_COMMITTED
         bound = hosted.last_stable_offset if committed else replica.high_watermark
-    # A new leader cannot know until its high watermark reaches the start of its epoch (KIP-207).
+    # A new leader's high watermark may be behind the old leader's until it reaches the start of the
+    # new epoch. Until then, a client could see the end offset move backwards (KIP-207).
     fresh = client and replica.epoch_start_offset > replica.high_watermark
     if timestamp == LATEST:
         if fresh:
@@ -168,7 +180,9 @@ async def _find(
     found = await _search(broker, hosted, timestamp, message.timeout_ms)
     for each in () if largest else log.damage:
         if each.start < each.end == (bound if found is None else found.offset):
-            # The timestamp may fall among lost records. The reader must hit the error, not skip it.
+            # The wanted record may be in the damaged range just before this offset. Return the
+            # start of that range, so that the consumer gets an error there and does not silently
+            # skip it.
             return max(each.start, log.log_start_offset), timestamp, -1
     if found is None or found.offset >= bound:
         if fresh:
@@ -180,9 +194,10 @@ async def _find(
 async def _search(
     broker: Broker, hosted: HostedPartition, timestamp: int, timeout_ms: int
 ) -> TimestampOffset | None:
-    """The record for a time or for `MAX_TIMESTAMP`, in both tiers."""
+    """Search the local log and tiered storage for a timestamp, or for `MAX_TIMESTAMP`."""
     log, largest = hosted.log, timestamp == MAX_TIMESTAMP
-    # Local first: a segment that leaves the disk meanwhile is then among the remote ones.
+    # Search the local log first. If a segment is deleted from the disk meanwhile, the remote search
+    # that follows still covers it.
     found = await run_search(
         log,
         broker.executor,

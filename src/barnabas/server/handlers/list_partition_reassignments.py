@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: ListPartitionReassignmentsRequest
 ) -> ListPartitionReassignmentsResponse:
-    """What is being reassigned, as committed."""
+    """List the ongoing reassignments, according to the committed metadata."""
     if broker.allowed.cluster(request, Operation.DESCRIBE):
         if message.topics is None:
             return await _of_all(broker)

@@ -1,8 +1,9 @@
 """ListTransactions (key 66), versions 0-2; broker listeners (KIP-664).
 
-v1 a filter by duration (KIP-994); v2 a pattern of the transactional id, of RE2's syntax (KIP-1152).
-Transactional ids that may not be described are left out. Errors: INVALID_REGULAR_EXPRESSION, and those
-of a coordinator.
+v1 adds a filter by duration (KIP-994). v2 adds a pattern for the transactional id, in RE2 syntax
+(KIP-1152). Transactional ids that the client may not describe are left out.
+
+Errors: INVALID_REGULAR_EXPRESSION, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -34,17 +35,19 @@ if TYPE_CHECKING:
 
 _STATES: Final = frozenset(STATE_NAMES.values())
 
-#: Matching costs up to one step (25 ns) per character and instruction of the pattern. A match that
-#: may take more steps than this, such as one on a 30,000-character id, runs in a thread.
+#: The most steps that a pattern match may take on the event loop. A match takes up to one step (25
+#: ns) for each character of the id and each instruction of the pattern. A match that may take
+#: longer, such as one on a 30,000-character id, runs in a thread.
 STEPS_ON_LOOP: Final = 100_000
-#: Without RE2 that thread competes with the event loop, so one match gets only this many slices.
+#: The most slices of work that one match may take before the request fails. Without RE2 the matcher
+#: is Python code, so it competes with the event loop even in a thread.
 SLICES_MAX: Final = 500
 
 
 async def handle(
     broker: Broker, request: Request, message: ListTransactionsRequest
 ) -> ListTransactionsResponse:
-    """The transactional ids of this node's coordinators."""
+    """List the transactional ids that this node coordinates."""
     slices = broker.slices
     states = await slices.distinct(message.state_filters)
     known, unknown = await slices.split(_STATES.__contains__, states)
@@ -76,7 +79,10 @@ async def handle(
 async def _matching(
     broker: Broker, pattern: str, found: list[TransactionState]
 ) -> list[TransactionState]:
-    """Those whose id matches. Raises `KafkaError` INVALID_REGULAR_EXPRESSION."""
+    """Return the transactions whose id matches `pattern`.
+
+    Raises `KafkaError` INVALID_REGULAR_EXPRESSION.
+    """
     try:
         steps = check_expression(pattern)
         matcher = whole_matcher(pattern)
@@ -88,7 +94,7 @@ async def _matching(
         if steps * len(name) <= STEPS_ON_LOOP:
             matches = _matches(matcher, name)
         else:
-            # One at a time, so that disk jobs always find a free thread.
+            # Run one match at a time, so that disk jobs always find a free thread.
             async with broker.coordinators.transactions.matching:
                 matches = await broker.executor.run(partial(_matches, matcher, name))
         if matches:
@@ -123,7 +129,7 @@ async def _list(broker: Broker, filters: Filters) -> list[TransactionState]:
             )
         except KafkaError as error:
             if error.code is ErrorCode.NOT_COORDINATOR:
-                continue  # it has just moved: its transactions are listed elsewhere
+                continue  # the shard has just moved, and its new broker lists its transactions
             raise
         broker.slices.expect(len(answer.transaction_states))
         found += answer.transaction_states

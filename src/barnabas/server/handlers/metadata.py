@@ -1,10 +1,14 @@
 """Metadata (key 3), versions 0-13; broker listeners.
 
-v4 auto-creation by request; v8-10 cluster authorized operations; v9 flexible; v10 topic ids; v12
-look-up by id; v13 top-level error. Per-topic errors: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID,
-INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED; per partition LEADER_NOT_AVAILABLE (v0-5:
-also for a missing listener) or LISTENER_NOT_FOUND. A topic that is being made is unknown,
-unless the request may wait for it (`auto_creation`).
+From v4 on, the request says whether topics may be auto-created. v8-10 have the cluster's authorized
+operations, and v9 is flexible. v10 adds topic ids, v12 lookups by id, and v13 a top-level error.
+
+A topic that is being auto-created is reported as unknown, unless the node is configured to wait for
+it (`controller/auto_creation.py`).
+
+Errors for each topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, INVALID_TOPIC_EXCEPTION,
+TOPIC_AUTHORIZATION_FAILED. Errors for each partition: LEADER_NOT_AVAILABLE, LISTENER_NOT_FOUND. In
+v0-5 a missing listener is also reported as LEADER_NOT_AVAILABLE.
 """
 
 from __future__ import annotations
@@ -50,7 +54,9 @@ if TYPE_CHECKING:
 def handle(
     broker: Broker, request: Request, message: MetadataRequest
 ) -> MetadataResponse | Coroutine[Any, Any, MetadataResponse | None]:
-    """Brokers, and the topics asked for (all of them for null, or for none in v0)."""
+    """Describe the brokers and the requested topics. Null, or an empty list in v0, means all
+    topics.
+    """
     asked = message.topics or ()
     if _is_large(broker.image.topics, None if _asks_all(request, message) else asked):
         return _in_slices(
@@ -131,8 +137,10 @@ def _collect(
 def _topics(
     broker: Broker, request: Request, message: MetadataRequest, to_create: list[str]
 ) -> Iterator[MetadataResponseTopic | None]:
-    """Yield the topics, and None after `SLICE` steps without one. Names to create are added to
-    `to_create`."""
+    """Yield the result for each topic, and add the names of topics to auto-create to `to_create`.
+
+    After `SLICE` steps without a result this yields None, so that the caller can pause.
+    """
     topics: Iterator[MetadataResponseTopic | None]
     if _asks_all(request, message):
         topics = _all_topics(broker, request)
@@ -174,12 +182,15 @@ def _response(
 
 
 def _form(topic: MetadataRequestTopic) -> tuple[bool, bool]:
-    """Whether it has an id, and a name."""
+    """Return whether a requested topic has an id, and whether it has a name."""
     return topic.topic_id != uuids.ZERO, topic.name is not None
 
 
 def _check(version: int, forms: Set[tuple[bool, bool]]) -> ErrorCode:
-    """The error of the whole request, if any. Names are used only if no topic has an id."""
+    """Return the error that fails the entire request, or NONE. `forms` has the topics' `_form`s.
+
+    If any topic has an id, names are ignored, so a missing name is then no error from v12 on.
+    """
     by_id = any(has_id for has_id, _ in forms)
     unnamed = any(not has_name for _, has_name in forms)
     if version in (10, 11) and (by_id or unnamed):
@@ -265,7 +276,9 @@ def _missing(
 def _topic(
     broker: Broker, request: Request, topic: Topic
 ) -> Iterator[MetadataResponseTopic | None]:
-    """The topic, and None after every `SLICE` of its partitions."""
+    """Yield a topic's result. Before it, yield None after every `SLICE` partitions to allow a
+    pause.
+    """
     listener = request.connection.listener_name
     cluster = broker.image.cluster
     no_listener = (

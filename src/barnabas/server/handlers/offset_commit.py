@@ -1,10 +1,12 @@
 """OffsetCommit (key 8), versions 2-10; broker listeners.
 
-v2-4 retention time; v6 leader epoch; v7 static members; v8 flexible; v9 member epochs (KIP-848); v10
-topic ids. Errors, for each partition: GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
+v2-4 have a retention time. v6 adds the leader epoch, v7 adds static members, and v8 is flexible. v9
+adds member epochs (KIP-848), and v10 adds topic ids.
+
+Errors for each partition: GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
 UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
-ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, GROUP_ID_NOT_FOUND, OFFSET_METADATA_TOO_LARGE, and those
-of a coordinator.
+ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, GROUP_ID_NOT_FOUND, OFFSET_METADATA_TOO_LARGE, and
+coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """OffsetFetch (key 9), versions 1-10; broker listeners.
 
-v2 all topics (null), an error for the whole; v5 leader epoch; v6 flexible; v7 require_stable
-(KIP-447); v8 several groups; v9 member epochs; v10 topic ids. Errors: GROUP_AUTHORIZATION_FAILED and
-those of a coordinator, for each group (before v2 for each partition); TOPIC_AUTHORIZATION_FAILED,
-UNKNOWN_TOPIC_ID and UNSTABLE_OFFSET_COMMIT for each partition.
+v2 adds a top-level error, and lets a null topic list mean all topics. v5 adds the leader epoch, v6
+is flexible, and v7 adds `require_stable` (KIP-447). v8 takes several groups. v9 adds member epochs,
+and v10 adds topic ids.
+
+Errors for each group: GROUP_AUTHORIZATION_FAILED, and coordinator errors such as NOT_COORDINATOR.
+Before v2 these are repeated for each partition instead. Errors for each partition:
+TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID, UNSTABLE_OFFSET_COMMIT.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ IDS_FROM: Final = 10
 PARTITIONS: Final = "partition_indexes"
 #: A group with more offsets than this is read in chunks.
 ALL_AT_ONCE: Final = 256
-#: An offset with longer metadata is returned once, however often it is requested.
+#: An offset whose metadata has more characters than this is returned only once, however often the
+#: request names its partition.
 LONG_METADATA: Final = 100
 
 Included = set[tuple[str, str, int]]
@@ -182,7 +186,10 @@ async def _read(
 def _is_new(
     included: Included, group_id: str, topic: str, found: OffsetFetchResponsePartitions
 ) -> bool:
-    """False for a repeat with long metadata, which would turn 4 request bytes into 4 kB."""
+    """Whether to include an offset in the response. A repeat of one with long metadata is dropped.
+
+    Otherwise each repeat would turn 4 bytes of request into up to 4 kB of response.
+    """
     if len(found.metadata or "") <= LONG_METADATA:
         return True
     before = len(included)
@@ -216,8 +223,10 @@ def _shown(broker: Broker, request: Request, topic: OffsetFetchResponseTopics) -
 async def _single(
     broker: Broker, version: int, asked: OffsetFetchRequestGroup, found: OffsetFetchResponseGroup
 ) -> OffsetFetchResponse:
-    """The response for one group, in the format before version 8."""
-    each = broker.slices.each  # over iterators, which are not counted a second time
+    """Convert one group's result to the response format before version 8."""
+    # The loops below pass iterators, so that the response limiter does not count the elements
+    # again.
+    each = broker.slices.each
     topics = found.topics
     error = found.error_code
     if error and version < GROUP_ERROR_FROM:

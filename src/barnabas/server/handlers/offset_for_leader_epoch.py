@@ -1,7 +1,9 @@
 """OffsetForLeaderEpoch (key 23), versions 2-4; broker listeners (KIP-101, KIP-320).
 
-v3 replica id; v4 flexible. Per partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER,
-KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, TOPIC_AUTHORIZATION_FAILED.
+v3 adds the replica id, and v4 is flexible.
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR,
+FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, TOPIC_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: OffsetForLeaderEpochRequest
 ) -> OffsetForLeaderEpochResponse:
-    """Where each epoch asked for ends in the leader's log."""
+    """Return the offset at which each requested leader epoch ends in the leader's log."""
     follower = broker.allowed.cluster(request, Operation.CLUSTER_ACTION)
     results = []
     async for topic in broker.slices.each(message.topics):

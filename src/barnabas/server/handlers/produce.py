@@ -1,13 +1,17 @@
 """Produce (key 0), versions 3-13; broker listeners.
 
-v5 log start offset; v7 zstd; v8 record errors; v9 flexible; v10 leader hints (KIP-951); v13 topic ids
-(KIP-516). Per partition: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, NOT_LEADER_OR_FOLLOWER,
-TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_TOPIC_EXCEPTION (internal topics), INVALID_REQUIRED_ACKS,
-NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR, INVALID_RECORD (schemas), and what `append` finds in the batch.
-With acks=0 there is no response; an error closes the connection.
+Every request takes the same steps: find the partitions, verify the transaction if there is one,
+append the batches, and wait for the acks. Usually `handle` runs the steps up to the append without
+yielding. If a step has to wait, or the request is very large, a task runs them in time slices. With
+acks=0 there is no response, and an error closes the connection.
 
-Every request takes the same steps: find the partitions, verify a transaction, append, wait. They run
-at once. If one has to wait, or the request is of a hostile size, a task runs them in time slices.
+v5 adds the log start offset, v7 zstd, and v8 errors for single records. v9 is flexible. v10 adds
+leader hints (KIP-951), and v13 topic ids (KIP-516).
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, NOT_LEADER_OR_FOLLOWER,
+TOPIC_AUTHORIZATION_FAILED, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_TOPIC_EXCEPTION (internal
+topics), INVALID_REQUIRED_ACKS, NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR,
+INVALID_RECORD (schema validation), and the errors that `append` finds when it checks the batch.
 """
 
 from __future__ import annotations
@@ -35,7 +39,8 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Payload, Request
 
-#: Batches, or pieces of a list of partitions, between two looks at the clock.
+#: How many batches, or chunks of a topic's partitions, are handled between checks of the time
+#: slice.
 AT_ONCE: Final = 4
 
 
@@ -60,7 +65,7 @@ def handle(broker: Broker, request: Request) -> Payload | None:
 async def _decode(
     broker: Broker, request: Request, reading: Generator[None, None, ProduceRequest]
 ) -> None:
-    """Take a request that `read_produce` has left to the generated codec."""
+    """Decode a request that `read_produce` could not parse with the generated codec, and run it."""
     message = await read_large(broker, request, reading)
     if message is None:
         return
@@ -77,7 +82,11 @@ async def _decode(
 
 
 async def _prepare(broker: Broker, produce: DelayedProduce) -> None:
-    """The steps before the append, with the waits that they need."""
+    """Run the steps before the append, waiting where necessary, and then append.
+
+    This may wait for logs to open, for the log writer to catch up, and for the transaction
+    coordinator.
+    """
     async for topic in broker.slices.each(produce.produced.topics, at_once=AT_ONCE):
         while unopened := produce.find(broker.image.topics, topic):
             async for place in broker.slices.each(unopened):
@@ -96,7 +105,10 @@ async def _prepare(broker: Broker, produce: DelayedProduce) -> None:
 async def _append_slowly(
     broker: Broker, produce: DelayedProduce, left: list[ProducedBatch]
 ) -> None:
-    """Append in time slices, with large checks on the executor, and complete the request."""
+    """Append the batches in time slices, and complete the request.
+
+    Batches that are expensive to check are checked on the executor.
+    """
     appending, request = broker.appending, produce.request
     version, acks = request.api_version, produce.acks
     async for batch in broker.slices.each(left, at_once=AT_ONCE):

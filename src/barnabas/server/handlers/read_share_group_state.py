@@ -1,8 +1,10 @@
 """ReadShareGroupState (key 84), version 0; broker listeners. Needs ClusterAction.
 
-A leader loads share partitions, which fences earlier leaders.
-Errors, for each partition: INVALID_REQUEST (not initialized), UNKNOWN_TOPIC_OR_PARTITION,
-FENCED_LEADER_EPOCH, and those of a coordinator.
+A partition's leader sends this request to load the state of share partitions. The read fences
+earlier leaders.
+
+Errors for each partition: INVALID_REQUEST (not initialized), UNKNOWN_TOPIC_OR_PARTITION,
+FENCED_LEADER_EPOCH, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

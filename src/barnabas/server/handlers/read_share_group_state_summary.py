@@ -1,7 +1,10 @@
 """ReadShareGroupStateSummary (key 87), versions 0-1; broker listeners. Needs ClusterAction.
 
-A group coordinator reads start offsets; v1 adds the count of finished records.
-Errors, for each partition: UNKNOWN_TOPIC_OR_PARTITION, and those of a coordinator.
+A group coordinator sends this request to read the start offsets of share partitions. v1 adds the
+count of finished records.
+
+Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, and coordinator errors such as
+NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: RemoveRaftVoterRequest
 ) -> RemoveRaftVoterResponse:
-    """Make a voter an observer."""
+    """Remove a voter from the quorum. It remains an observer."""
     try:
         await quorum_of(broker, request, Operation.ALTER).voter_changes.remove(message)
     except KafkaError as error:

@@ -1,6 +1,8 @@
 """RenewDelegationToken (key 39), versions 1-2; broker and controller listeners (KIP-48).
 
-v2 flexible. Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED,
+v2 is flexible.
+
+Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED,
 DELEGATION_TOKEN_NOT_FOUND, DELEGATION_TOKEN_OWNER_MISMATCH, DELEGATION_TOKEN_EXPIRED.
 """
 
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
 
 async def handle(broker: Broker, request: Request, message: RenewDelegationTokenRequest) -> Message:
-    """Extend a token, for its owner or one of its renewers."""
+    """Extend a token's life. Only its owner and its renewers may."""
     try:
         check_login(request)
     except KafkaError as error:

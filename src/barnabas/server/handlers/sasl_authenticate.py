@@ -1,7 +1,8 @@
 """SaslAuthenticate (key 36), versions 0-2; broker and controller listeners (KIP-152).
 
-v1 session lifetime (KIP-368); v2 flexible. Errors: SASL_AUTHENTICATION_FAILED, which ends the
-connection; ILLEGAL_SASL_STATE.
+v1 adds the session lifetime (KIP-368), and v2 is flexible.
+
+Errors: SASL_AUTHENTICATION_FAILED (which closes the connection), ILLEGAL_SASL_STATE.
 """
 
 from __future__ import annotations
@@ -22,14 +23,18 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
     from barnabas.server.security.session import Session
 
-#: The client id of a node's connections to other nodes.
+#: Matches the client id that a node uses on its connections to other nodes.
 _NODE: Final = re.compile(r"broker-([0-9]{1,10})-")
 
 
 def handle(
     broker: Broker, request: Request, message: SaslAuthenticateRequest
 ) -> SaslAuthenticateResponse | Coroutine[Any, Any, SaslAuthenticateResponse | None] | None:
-    """One step of the mechanism. After a key rotation it waits for the new key."""
+    """Run one step of the SASL exchange.
+
+    If an OAuth token is signed with an unknown key, as after a key rotation, the step first waits
+    for the provider's current keys.
+    """
     session = request.connection.session
     if session and session.authenticating and session.lacks_key(bytes(message.auth_bytes)):
         return _step_with_new_keys(broker, session, request, message)

@@ -1,7 +1,9 @@
 """SaslHandshake (key 17), versions 0-1; broker and controller listeners (KIP-43).
 
-After v0 the SASL messages come as bare frames, after v1 in SaslAuthenticate. Errors:
-UNSUPPORTED_SASL_MECHANISM, which ends the connection; ILLEGAL_SASL_STATE.
+After a v0 handshake the client sends its SASL messages as bare frames. After v1 it wraps them in
+SaslAuthenticate requests.
+
+Errors: UNSUPPORTED_SASL_MECHANISM (which closes the connection), ILLEGAL_SASL_STATE.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 def handle(
     broker: Broker, request: Request, message: SaslHandshakeRequest
 ) -> SaslHandshakeResponse | None:
-    """Agree on a mechanism."""
+    """Agree on a SASL mechanism."""
     del broker
     session = request.connection.session
     error = (
@@ -35,7 +37,8 @@ def handle(
     if not error:
         return response
     reason = f"mechanism {message.mechanism[:40]!r} is not among {', '.join(session.mechanisms)}"
-    # Our client asks with an empty name after its first request was refused, which is logged.
+    # An empty mechanism is not logged. Barnabas's client sends one to find out whether a login is
+    # needed, after its first request was refused. That refusal has been logged already.
     session.fail_later(
         reason if message.mechanism else None, encode_response(request, response, flexible=False)
     )

@@ -1,9 +1,11 @@
 """ShareAcknowledge (key 79), versions 1-2; broker listeners. Share groups (KIP-932).
 
-v2 renewal (KIP-1222). Errors: UNSUPPORTED_VERSION (share.version 0), GROUP_AUTHORIZATION_FAILED,
-INVALID_REQUEST, SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH. For each partition:
-UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER,
-INVALID_REQUEST, INVALID_RECORD_STATE, REQUEST_TIMED_OUT (it may still be stored).
+v2 adds the renewal of locks (KIP-1222).
+
+Errors: UNSUPPORTED_VERSION (share.version 0), GROUP_AUTHORIZATION_FAILED, INVALID_REQUEST,
+SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH. Errors for each partition: UNKNOWN_TOPIC_ID,
+TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST,
+INVALID_RECORD_STATE, REQUEST_TIMED_OUT (the acknowledgement may still be stored later).
 """
 
 from __future__ import annotations
@@ -37,7 +39,9 @@ if TYPE_CHECKING:
 async def handle(
     broker: Broker, request: Request, message: ShareAcknowledgeRequest
 ) -> ShareAcknowledgeResponse:
-    """Acknowledge records. Epoch -1 also closes the session, which releases the rest."""
+    """Acknowledge records. Epoch -1 also closes the session and releases the member's other
+    records.
+    """
     epoch = message.share_session_epoch
     try:
         group_id, member_id = identify(broker, request, message)

@@ -1,9 +1,15 @@
 """ShareFetch (key 78), versions 1-2; broker listeners. Share groups (KIP-932).
 
-v2 renewal (KIP-1222) and a strict record limit (KIP-1206). Acknowledgements are stored before anything
-is acquired, so a slow write does not use up the new locks. Errors: those of ShareAcknowledge, and
-SHARE_SESSION_LIMIT_REACHED. For each partition also CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, and
-UNKNOWN_SERVER_ERROR if the group's state of it is not initialized.
+The request's acknowledgements are stored before any new record is acquired, so that a slow write
+does not use up the time of the new locks. v2 adds the renewal of locks (KIP-1222) and a strict
+record limit (KIP-1206).
+
+A *worker* is a client that uses Barnabas's tagged fields for job queues (`wire/share_tags.py`). Its
+responses also carry the group's delivery limit, and say why a partition holds records back.
+
+The errors are those of ShareAcknowledge, and SHARE_SESSION_LIMIT_REACHED. A partition can also get
+CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, or UNKNOWN_SERVER_ERROR if the group's state for it is not
+initialized.
 """
 
 from __future__ import annotations
@@ -62,7 +68,9 @@ async def handle(
         sessions.close(session, failed=False)
     elif message.max_records > 0 and message.max_bytes > 0:
         size = await _Fetch(broker, request, message, session, results).run()
-        if size * FETCH_GROWTH > FETCH_FIRST_BYTES:  # so that the next response may be larger
+        # Record the size of a large response, so that the connection's limit for the next one can
+        # grow.
+        if size * FETCH_GROWTH > FETCH_FIRST_BYTES:
             request.connection.responses.large = max(request.connection.responses.large, size)
     errors = [(name, each.error_code) for name, each in results.items()]
     errors += [(name, each.acknowledge_error_code) for name, each in results.items()]
@@ -114,7 +122,11 @@ def _session(broker: Broker, request: Request, message: ShareFetchRequest) -> Sh
 
 
 def _charge(broker: Broker, request: Request, size: int) -> int:
-    """Charge the fetch quota. Acquired records are always sent; the throttle follows them."""
+    """Charge `size` bytes to the client's fetch quota, and return the throttle time.
+
+    Acquired records are always sent, even if they exceed the quota. The client is throttled
+    afterwards.
+    """
     if not broker.quotas.active:
         return 0
     quota, now_ms = broker.quotas.clients.fetch, broker.clock.monotonic_ms()
@@ -122,7 +134,7 @@ def _charge(broker: Broker, request: Request, size: int) -> int:
 
 
 class _Fetch:
-    """Acquires records for one request, and waits until there are some. It fills `results`."""
+    """Acquires records for one ShareFetch and adds them to `results`. It waits if there are none."""
 
     def __init__(
         self,
@@ -150,23 +162,24 @@ class _Fetch:
         self._woken = asyncio.Event()
 
     def wake(self) -> None:
-        """A partition may have records."""
+        """Check the partitions again, because one of them may have records."""
         self._woken.set()
 
     def hurry(self) -> None:
-        """Respond with what there is."""
+        """Stop waiting, and respond with the records that are available."""
         self._late = True
         self._woken.set()
 
     abandon = hurry
 
     async def run(self) -> int:
-        """Returns the bytes of records in the response."""
+        """Acquire records, waiting up to `max_wait_ms` for some. Returns their size in bytes."""
         request, wait_ms = self._request, max(0, self._message.max_wait_ms)
         request.connection.parked = self
         request.patience_ns = wait_ms * 1_000_000
         timer = self._broker.wait_for_peer(wait_ms, self.hurry)
-        request.connection.update_reading()  # it may have to hurry already
+        # If the connection has already paused reading, this ends the wait early.
+        request.connection.update_reading()
         leaders: list[ShareLeader] = []
         try:
             while True:
@@ -177,7 +190,8 @@ class _Fetch:
                     if self._worker:
                         self._explain(leaders)
                     return self._size
-                if progressed:  # past markers or aborted records
+                # The read only skipped transaction markers or aborted records, so read again.
+                if progressed:
                     await self._broker.clock.sleep(0)
                 elif not any(each.error for each in leaders):
                     await self._wait(leaders)
@@ -188,13 +202,15 @@ class _Fetch:
                 leader.wake(also_patient=False)
 
     def _explain(self, leaders: list[ShareLeader]) -> None:
-        """Tell a worker which partitions keep records from it."""
+        """Tag the results of partitions that hold back records from this worker with the reason."""
         has_waited = not self._size and self._message.max_wait_ms > 0
         for leader in leaders:
             name = (leader.key.topic_id, leader.key.partition)
             result = self._results.get(name) or PartitionData(name[1])
             reason = None if result.acquired_records else leader.held_back()
-            # A busy queue is often at its limit of locks, and others then keep the worker busy.
+            # Reasons other than delays and dead letters are reported only if the fetch waited and
+            # got nothing. A busy partition is often at its lock limit while other partitions keep
+            # the worker busy.
             if (
                 reason is HeldBack.DELAYS
                 or reason is HeldBack.DEAD_LETTERS
@@ -213,12 +229,18 @@ class _Fetch:
                 leader.waiters.pop(self, None)
 
     def _is_gone(self) -> bool:
-        """Records acquired for a client that has left would lose a delivery for nothing."""
+        """Whether the client has closed its session or its connection.
+
+        Acquiring records for such a client would waste one of their delivery attempts.
+        """
         connection = self._request.connection
         return self._session.closed or connection.gone or connection.ended
 
     async def _leaders(self) -> list[ShareLeader]:
-        """The session's partitions that can be served, beginning with another one each time."""
+        """Return the leaders of the session's partitions, and record errors for those that fail.
+
+        The list is rotated for each call, so that every partition is sometimes served first.
+        """
         found = []
         session = self._session
         async for name in self._broker.slices.each(list(session.partitions)):
@@ -261,7 +283,11 @@ class _Fetch:
         return sum(self.min_bytes if size is None else size for size in sizes) >= self.min_bytes
 
     async def _acquire(self, leaders: list[ShareLeader]) -> bool:
-        """Returns whether anything was read, which acquires or archives records."""
+        """Read and acquire records from each partition in turn, up to the request's limits.
+
+        Returns whether any batch was read. Its records were then either acquired, or archived
+        because they cannot be delivered.
+        """
         memory, strict = (
             self._request.connection.memory,
             self._message.share_acquire_mode == RECORD_LIMIT,

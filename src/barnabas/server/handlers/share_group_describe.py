@@ -1,8 +1,8 @@
 """ShareGroupDescribe (key 77), version 1; broker listeners. Share groups (KIP-932).
 
-Errors, for each group: UNSUPPORTED_VERSION (share.version 0), GROUP_AUTHORIZATION_FAILED,
-TOPIC_AUTHORIZATION_FAILED (a member has a topic that the client may not describe), INVALID_GROUP_ID,
-GROUP_ID_NOT_FOUND, and those of a coordinator.
+Errors for each group: UNSUPPORTED_VERSION (share.version 0), GROUP_AUTHORIZATION_FAILED,
+TOPIC_AUTHORIZATION_FAILED (a member has a topic that the client may not describe),
+INVALID_GROUP_ID, GROUP_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """StreamsGroupDescribe (key 89), versions 0-1; broker listeners. Streams groups (KIP-1071).
 
-v1 the assignor's name, and the status of the topology's description, which is never stored. Errors, for
-each group: UNSUPPORTED_VERSION (streams.version 0), GROUP_AUTHORIZATION_FAILED,
-TOPIC_AUTHORIZATION_FAILED, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND, and those of a coordinator.
+v1 adds the assignor's name and the status of the topology description. That status is always "not
+stored", because Barnabas stores no descriptions.
+
+Errors for each group: UNSUPPORTED_VERSION (streams.version 0), GROUP_AUTHORIZATION_FAILED,
+TOPIC_AUTHORIZATION_FAILED, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND, and coordinator errors such as
+NOT_COORDINATOR.
 """
 
 from __future__ import annotations

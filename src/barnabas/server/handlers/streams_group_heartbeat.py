@@ -1,10 +1,12 @@
 """StreamsGroupHeartbeat (key 88), versions 0-1; broker listeners. Streams groups (KIP-1071).
 
-v1 a 64-bit recovery lag, and the status MISSING_CLIENT_TAGS. Missing internal topics are created if the
-client may create them. Errors: UNSUPPORTED_VERSION (streams.version 0), GROUP_AUTHORIZATION_FAILED,
+The topology's missing internal topics are created if the client is authorised to create them. v1
+adds a 64-bit recovery lag and the status MISSING_CLIENT_TAGS.
+
+Errors: UNSUPPORTED_VERSION (streams.version 0), GROUP_AUTHORIZATION_FAILED,
 TOPIC_AUTHORIZATION_FAILED, INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, GROUP_ID_NOT_FOUND,
 UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, UNRELEASED_INSTANCE_ID, FENCED_INSTANCE_ID,
-GROUP_MAX_SIZE_REACHED, and those of a coordinator.
+GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -91,7 +93,11 @@ def _rack_tags(broker: Broker, group_id: str) -> list[str]:
 
 
 def _create_missing(broker: Broker, request: Request, layout: Layout) -> str:
-    """Start to create the missing topics. Returns what to add to the status: why they stay missing."""
+    """Start to create the topology's missing internal topics.
+
+    Returns text to append to the status detail. It says why the topics cannot be created, and is
+    empty if no obstacle is known.
+    """
     if not broker.allowed.cluster(request, Operation.CREATE):
         names = (topic.name for topic in layout.missing)
         denied = [

@@ -1,7 +1,9 @@
 """StreamsGroupTopologyDescriptionUpdate (key 93), version 0; broker listeners (KIP-1331).
 
-Kafka hands descriptions to a Java plugin, and refuses them without one. A node has none, and never asks
-a member for a description. Errors: GROUP_AUTHORIZATION_FAILED, else UNSUPPORTED_VERSION.
+Kafka passes topology descriptions to a Java plugin, and refuses them if it has no plugin. Barnabas
+has no such plugin, and never requests a description from a member.
+
+The request always fails, with GROUP_AUTHORIZATION_FAILED or else UNSUPPORTED_VERSION.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """SyncGroup (key 14), versions 0-5; broker listeners. Classic groups.
 
-v3 static members; v4 flexible; v5 protocol type and name must be there and agree (KIP-559). Errors:
-INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
-ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS, and those of a coordinator.
+v3 adds static members, and v4 is flexible. From v5 on, the request must have a protocol type and
+name that match the group's (KIP-559).
+
+Errors: INVALID_GROUP_ID, GROUP_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
+ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS, and coordinator errors such
+as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """TxnOffsetCommit (key 28), versions 0-6; broker listeners (KIP-98, KIP-447).
 
-v2 leader epoch; v3 flexible, generation and member; v4 TRANSACTION_ABORTABLE; v5 the offsets join the
-transaction by this very request (KIP-890); v6 topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
-Errors, for each partition:
-TRANSACTIONAL_ID_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
-UNKNOWN_TOPIC_OR_PARTITION, those of OffsetCommit, INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING,
-INVALID_TXN_STATE, TRANSACTION_ABORTABLE, CONCURRENT_TRANSACTIONS, and those of a coordinator.
+v2 adds the leader epoch. v3 is flexible, and adds the generation and the member id. v4 adds
+TRANSACTION_ABORTABLE. From v5 on, this request also adds the group's offsets partition to the
+transaction (KIP-890). v6 adds topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
+
+Errors for each partition: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED,
+TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, those of OffsetCommit,
+INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TXN_STATE, TRANSACTION_ABORTABLE,
+CONCURRENT_TRANSACTIONS, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations
@@ -69,7 +71,7 @@ async def handle(
     except KafkaError as error:
         response = refuse_txn_commit(message, _error_for_version(error.code, request))
     if not refused:
-        return response  # a topic that was named twice is answered twice, as Kafka does
+        return response  # as in Kafka, a topic that is named twice gets two entries
     topics = await merged(broker.slices, chain(response.topics, refused), _identity)
     return TxnOffsetCommitResponse(topics=topics)
 
@@ -110,8 +112,9 @@ async def _commit_in_parts(
 ) -> TxnOffsetCommitResponse:
     """Commit in chunks, so that a large request does not block others.
 
-    All chunks must belong to the transaction of the first. A marker may be written between two
-    chunks, and a chunk after it would open a transaction that never ends.
+    All chunks must belong to the same transaction as the first. The transaction's commit or abort
+    marker may be written between two chunks. A chunk after the marker would open a new transaction
+    that never ends.
     """
     transaction_start: int | None = None
     last: FutureHandle | None = None

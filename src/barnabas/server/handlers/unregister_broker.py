@@ -1,8 +1,10 @@
 """UnregisterBroker (key 64), version 0; broker and controller listeners (KIP-631).
 
-Unlike Kafka, this refuses a broker that runs or holds replicas, unless the request has the tag FORCE.
-A running broker then serves nothing until its next start, which registers it again. Errors:
-INVALID_REQUEST, BROKER_ID_NOT_REGISTERED, CLUSTER_AUTHORIZATION_FAILED.
+Unlike Kafka, this refuses to unregister a broker that is running or holds replicas, unless the
+request has the tagged field `FORCE`. A running broker that is unregistered by force serves nothing
+until it restarts and registers again.
+
+Errors: INVALID_REQUEST, BROKER_ID_NOT_REGISTERED, CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """UpdateFeatures (key 57), versions 0-2; broker and controller listeners (KIP-584, KIP-778).
 
-v1 kinds of upgrade, validation alone; v2 no results by feature. v0's allow_downgrade is ignored, as
-with Kafka. Errors of the whole, nothing is changed then: INVALID_UPDATE_VERSION,
+v1 adds upgrade types and `validate_only`. v2 drops the results for single features. As in Kafka,
+the `allow_downgrade` of v0 is ignored.
+
+Any error fails the entire request, and nothing is changed. Errors: INVALID_UPDATE_VERSION,
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
@@ -52,6 +54,6 @@ async def handle(
 
 
 def _quorum(broker: Broker) -> Quorum:
-    """A store without a KRaft quorum stays at kraft.version 0."""
+    """The quorum's state for checking an upgrade. Without a KRaft quorum, kraft.version is 0."""
     store = broker.metadata
     return store.upgrade_view() if isinstance(store, MetadataLog) else Quorum(0, VotersRecord())

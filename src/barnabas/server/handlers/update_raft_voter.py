@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def handle(
     broker: Broker, request: Request, message: UpdateRaftVoterRequest
 ) -> UpdateRaftVoterResponse:
-    """Note a voter's listeners and the levels of kraft.version that it supports."""
+    """Record a voter's listeners and the levels of kraft.version that it supports."""
     response = UpdateRaftVoterResponse()
     try:
         quorum = quorum_of(broker, request, Operation.CLUSTER_ACTION)

@@ -1,8 +1,9 @@
 """Vote (key 52), versions 0-2; controller listeners (KIP-595, KIP-853, KIP-996).
 
-v1 directory ids; v2 pre-votes. Top level: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID,
-INVALID_REQUEST; for the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET,
-INVALID_VOTER_KEY.
+v1 adds directory ids, and v2 adds pre-votes.
+
+Top-level errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST. Errors for
+the partition: FENCED_LEADER_EPOCH, INVALID_REQUEST, INCONSISTENT_VOTER_SET, INVALID_VOTER_KEY.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
 """WriteShareGroupState (key 85), versions 0-1; broker listeners. Needs ClusterAction.
 
-A leader stores changes of share partitions; v1 adds the count of finished records.
-Errors, for each partition: INVALID_REQUEST (not initialized), UNKNOWN_TOPIC_OR_PARTITION,
-FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH, and those of a coordinator.
+A partition's leader sends this request to store changes to share partitions. v1 adds the count of
+finished records.
+
+Errors for each partition: INVALID_REQUEST (not initialized), UNKNOWN_TOPIC_OR_PARTITION,
+FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH, and coordinator errors such as NOT_COORDINATOR.
 """
 
 from __future__ import annotations

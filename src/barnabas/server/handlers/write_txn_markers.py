@@ -1,9 +1,11 @@
-"""WriteTxnMarkers (key 27), versions 1-2; broker listeners: from transaction coordinators and admins.
+"""WriteTxnMarkers (key 27), versions 1-2; broker listeners.
 
-v2 the transaction's version (KIP-1228). Needs ClusterAction, or Alter, on the cluster. Errors, for
-each partition: CLUSTER_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER,
-KAFKA_STORAGE_ERROR, NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT, INVALID_PRODUCER_EPOCH,
-TRANSACTION_COORDINATOR_FENCED.
+Transaction coordinators and admin clients send this request. It needs ClusterAction or Alter on the
+cluster. v2 adds the transaction's version (KIP-1228).
+
+Errors for each partition: CLUSTER_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
+NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR, NOT_ENOUGH_REPLICAS, REQUEST_TIMED_OUT,
+INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ Errors: TypeAlias = dict[TopicPartition, ErrorCode]
 async def handle(
     broker: Broker, request: Request, message: WriteTxnMarkersRequest
 ) -> WriteTxnMarkersResponse:
-    """End transactions on the partitions led here."""
+    """Write commit or abort markers to the partitions that this broker leads."""
     allowed = broker.allowed.cluster
     denied = not (allowed(request, Operation.ALTER) or allowed(request, Operation.CLUSTER_ACTION))
     from_broker = len(broker.image.cluster.brokers) > 1 and allowed(
@@ -43,7 +45,7 @@ async def handle(
     )
     sender = Sender.OTHER_BROKER if from_broker else Sender.CLIENT
     slices = broker.slices
-    # All are appended before any is awaited, so that they are replicated together.
+    # All markers are appended before any is awaited, so that they are replicated together.
     appended: list[tuple[int, AppendedMarkers]] = []
     async for each in slices.each(message.markers):
         places: Errors = {}

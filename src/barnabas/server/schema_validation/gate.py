@@ -1,4 +1,7 @@
-"""`SchemaGate`: what the Produce handler calls. It loads the validator at the first use."""
+"""`SchemaGate`: the Produce handler's entry to schema validation.
+
+It imports the validator at the first use.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +22,29 @@ _VALIDATOR: Final = "barnabas.server.schema_validation.validator"
 
 
 class SchemaGate:
-    """Call it only for partitions whose config has `schema_rules`."""
+    """Checks produced batches against their topic's schema rules.
+
+    Call it only for partitions whose config has `schema_rules`.
+    """
 
     def __init__(self, node: NodeContext, partitions: Partitions, peers: BrokerPeers) -> None:
         self._node, self._partitions, self._peers = node, partitions, peers
         self._validator: Validator | None = None
 
     def passes(self, hosted: HostedPartition, batch: memoryview, version: int) -> bool:
-        """Whether a batch may be appended at once. If not, `refusal` decides."""
+        """The fast check, which never waits: whether a batch is already known to be valid.
+
+        False does not mean that the batch is invalid. The caller must then await `refusal`.
+        """
         return self._validator is not None and self._validator.passes(hosted, batch, version)
 
     async def refusal(
         self, hosted: HostedPartition, batch: memoryview, version: int
     ) -> Appended | None:
-        """The error for a batch of a Produce of `version`, or None if it may be appended."""
+        """The full check: return the error for a batch, or None if it may be appended.
+
+        `version` is the version of the Produce request.
+        """
         if self._validator is None:
             try:
                 module = await self._node.executor.run(lambda: import_module(_VALIDATOR))
@@ -48,7 +60,10 @@ class SchemaGate:
 
 
 def not_installed(node_id: int, error: ImportError) -> Appended:
-    """The refusal of a broker that lacks a library. The controller may have had it."""
+    """The error for a batch that this broker cannot check, because a library is not installed.
+
+    The controller that accepted the topic's config may have had the library.
+    """
     from barnabas.extras import install_hint
 
     text = f"Broker {node_id} can't check schemas ({error}). Run there: {install_hint('registry')}"

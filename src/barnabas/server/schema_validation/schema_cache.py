@@ -1,6 +1,7 @@
 """`SchemaCache`: this broker's copy of the registry's state, read from the registry's topic.
 
-It is refreshed only while records are checked. Brokers never call the registry, which may be down.
+Brokers never call the registry itself, because it may be down. The copy is refreshed only while
+records are being checked.
 """
 
 from __future__ import annotations
@@ -32,23 +33,37 @@ log = logging.getLogger("barnabas.server")
 
 REFRESH_MS: Final = 1_000
 STALE_MS: Final = 5_000
-"""A deletion takes effect within this time, if the topic can be read."""
+"""An older copy is not used until it has been refreshed.
+
+So the deletion of a schema takes effect within this time, provided that the topic can be read.
+"""
 RELOAD_MS: Final = 600_000
-"""After a longer pause, compaction may have removed tombstones that were never read."""
+"""If the last read is older than this, the topic is read again from its start.
+
+Compaction may have removed tombstones that this broker never saw.
+"""
 WAIT_MS: Final = 2_000
-"""For a new topic to reach this broker's metadata, and for the high watermark."""
+"""How long a read waits for the topic to appear in the metadata, or for its high watermark to rise.
+"""
 _POLL_MS: Final = 10
 
 
 class SchemaCache:
-    """Invariant: `accepted` holds only what the current `state` allows."""
+    """The registry's state, and the validator's cached results for that state.
+
+    Invariant: `accepted` holds only schemas that the current `state` allows.
+    """
 
     def __init__(self, node: NodeContext, partitions: Partitions, peers: BrokerPeers) -> None:
         self._node, self._partitions, self._peers = node, partitions, peers
         self.topic = node.config.get_str(SCHEMAS_TOPIC)
         self.state = RegistryState()
         self.accepted: dict[object, dict[str, tuple[bytes, ...]]] = {}
-        """The validator's verdicts. It is replaced whenever the state changes."""
+        """The record prefixes (schema ids) that have passed, by topic and rules, and then by key or
+        value.
+
+        The validator fills it. It is replaced with an empty dict whenever `state` changes.
+        """
         self.topic_exists = True
         self._history: tuple[bytes, int] | None = None
         """The topic id and leader epoch that `state` was read from."""
@@ -62,7 +77,8 @@ class SchemaCache:
     def is_fresh(self) -> bool:
         """Whether the state may be used without `catch_up`. Starts a refresh when one is due."""
         age_ms = self._node.clock.monotonic_ms() - self._tried_ms
-        # While the topic can't be read, waiting for it would only delay records with known ids.
+        # While the topic cannot be read, the old state counts as fresh. Waiting for a read would
+        # only delay records whose schema ids are already known.
         fresh = age_ms < STALE_MS or self._failure is not None
         if fresh and age_ms >= REFRESH_MS and not self._refreshing:
             self._refreshing = True
@@ -76,8 +92,9 @@ class SchemaCache:
             self._refreshing = False
 
     async def catch_up(self) -> str | None:
-        """Apply all that a registry has answered before this call. Returns why that failed, or None.
+        """Read the topic to its end. Returns the reason if that failed, or None.
 
+        After a success, `state` has every change that a registry confirmed before this call.
         Concurrent calls share one read.
         """
         needed = self._reads_started + 1
@@ -108,10 +125,11 @@ class SchemaCache:
         partition = topic.partitions[0]
         leader = await self._leader(partition.leader, topic.id, partition.leader_epoch)
         end = await leader.offset(LATEST)
-        history = (topic.id, partition.leader_epoch)  # another leader may have another log
+        history = (topic.id, partition.leader_epoch)  # a new leader's log may differ
         paused = clock.monotonic_ms() - self._read_ms > RELOAD_MS
         if history == self._history and self._offset <= end and not paused:
-            self._history = None  # a read that fails half-way is not continued
+            # If this read fails half-way, the next one starts from the beginning.
+            self._history = None
             if self._offset < end:
                 self._offset = await self._fold(leader, self.state, self._offset, end)
         else:
@@ -132,10 +150,10 @@ class SchemaCache:
         return LocalLeader(hosted, self._node.executor)
 
     async def _fold(self, leader: Leader, state: RegistryState, offset: int, end: int) -> int:
-        """Apply what is committed from `offset` on, and return the next offset.
+        """Apply the committed records from `offset` on to `state`, and return the next offset.
 
-        A new leader's high watermark may be below what its predecessor had committed, so it must
-        first reach `end`, the end of the log.
+        This waits until the high watermark has reached `end`, the end of the log. A new leader's
+        high watermark may at first be below records that the previous leader had committed.
         """
         clock = self._node.clock
         until_ms = clock.monotonic_ms() + WAIT_MS

@@ -1,7 +1,7 @@
 """Reads the committed records of the registry's topic from its leader, which may be this broker.
 
-Another broker is asked with the replica id for debugging, over the inter-broker listener. That needs
-the right ClusterAction, which brokers have, and no right on the topic.
+Requests to another broker use the inter-broker listener and Kafka's replica id for debugging (-2).
+That needs the ClusterAction permission, which brokers have, and no permission on the topic.
 """
 
 from __future__ import annotations
@@ -34,16 +34,19 @@ _READ_COMMITTED: Final = 1
 
 
 class Fetched(NamedTuple):
-    """Batches below the last stable offset."""
+    """The result of one fetch: batches below the last stable offset, and the partition's offsets."""
 
     data: Buffer
     aborted: list[tuple[int, int]]
-    """First offset and producer id."""
+    """The first offset and the producer id of each aborted transaction."""
     high_watermark: int
     last_stable: int
 
     def batches(self) -> Iterator[tuple[int, list[Record]]]:
-        """Each batch's end offset, and its records if committed. Raises `CorruptRecord`."""
+        """Yield the offset after each batch, and the batch's records. Raises `CorruptRecord`.
+
+        The list of records is empty for control batches and aborted batches.
+        """
         pending, aborting = deque(sorted(self.aborted)), set()
         for position, header in iter_batches(self.data):
             if not crc_valid(self.data, position, header.size):
@@ -61,28 +64,33 @@ class Fetched(NamedTuple):
 
 
 class Leader(Protocol):
-    """The leader of the topic's partition. Calls raise `KafkaError`, `ClientError` or `OSError`."""
+    """The leader of the registry topic's partition.
+
+    Its methods raise `KafkaError`, `ClientError` or `OSError`.
+    """
 
     async def offset(self, which: int) -> int:
-        """The log's `EARLIEST` offset, or its end (`LATEST`), committed or not."""
+        """The log's start offset for `EARLIEST`, or for `LATEST` its end, including uncommitted
+        records.
+        """
 
     async def fetch(self, offset: int) -> Fetched:
-        """Some batches from `offset` on."""
+        """Fetch some committed batches, from `offset` on."""
 
 
 class LocalLeader(NamedTuple):
-    """This broker."""
+    """The `Leader` for a partition that this broker leads. It reads the local log."""
 
     hosted: HostedPartition
     executor: Executor
 
     async def offset(self, which: int) -> int:
-        """See `Leader`."""
+        """Return the start or the end offset of the local log."""
         _check(self.hosted.error())
         return self.hosted.log.end_offset if which == LATEST else self.hosted.log.log_start_offset
 
     async def fetch(self, offset: int) -> Fetched:
-        """See `Leader`."""
+        """Read batches from the local log, on the executor if they are not in the page cache."""
         hosted = self.hosted
         _check(hosted.error())
         high_watermark, stable = hosted.replica.high_watermark, hosted.last_stable_offset
@@ -94,7 +102,7 @@ class LocalLeader(NamedTuple):
 
 
 class RemoteLeader(NamedTuple):
-    """Another broker."""
+    """The `Leader` for a partition that another broker leads. It sends requests to that broker."""
 
     peer: Peer
     topic: str
@@ -102,7 +110,7 @@ class RemoteLeader(NamedTuple):
     epoch: int
 
     async def offset(self, which: int) -> int:
-        """See `Leader`."""
+        """Get the log's start or end offset with a ListOffsets request."""
         wanted = list_offsets_request.ListOffsetsPartition(0, self.epoch, which)
         request = list_offsets_request.ListOffsetsRequest(
             replica_id=DEBUG_CONSUMER,
@@ -114,7 +122,7 @@ class RemoteLeader(NamedTuple):
         return found.offset
 
     async def fetch(self, offset: int) -> Fetched:
-        """See `Leader`."""
+        """Get batches with a read-committed Fetch request."""
         wanted = fetch_request.FetchPartition(
             0, current_leader_epoch=self.epoch, fetch_offset=offset, partition_max_bytes=READ_BYTES
         )

@@ -1,8 +1,10 @@
 """`Validator`: decides whether a produced batch has only schemas that its topic allows.
 
-A small batch with known ids is checked on the event loop, a large one on a thread of its own, and
-payloads in worker processes. A schema is refused only after the registry's topic has been read to its
-end, so one that was registered a moment ago passes.
+Where a check runs depends on its cost. A small batch with known schema ids is checked on the event
+loop, and other batches on a dedicated thread. Payloads are decoded in worker processes.
+
+A schema is refused only after the registry's topic has been read to its end. So a schema that has
+only just been registered is accepted.
 """
 
 from __future__ import annotations
@@ -47,12 +49,13 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 MAX_PREFIXES: Final = 256
-"""Remembered for the keys or the values of one topic."""
+"""The most accepted record prefixes (schema ids) that are cached for a topic's keys, or its values.
+"""
 MAX_NAMED_SCHEMAS: Final = 4096
 WORKERS: Final = 4
-"""At most one of them works for each topic."""
+"""The most worker processes that run at a time. Each topic uses at most one of them."""
 STALL_MS: Final = 20_000
-"""A worker that needs longer for one schema, or for 256 records, is ended."""
+"""A worker process is stopped if it needs longer than this for one schema or for 256 records."""
 _SHOWN_KEY_BYTES: Final = 40
 
 
@@ -68,7 +71,7 @@ class Validator:
         self._names: dict[bytes, Names | str] = {}
 
     def passes(self, hosted: HostedPartition, batch: memoryview, version: int) -> bool:
-        """See `SchemaGate.passes`."""
+        """Whether a small batch has only schema ids that have passed before. It never waits."""
         if len(batch) > WALK_INLINE_BYTES or (accepted := self._accepted(hosted)) is None:
             return False
         if self._header(hosted, batch, version) is None:
@@ -92,10 +95,11 @@ class Validator:
     async def refusal(
         self, hosted: HostedPartition, data: memoryview, version: int
     ) -> Appended | None:
-        """See `SchemaGate.refusal`."""
+        """Check a batch fully, and return its error, or None if it may be appended."""
         header = self._header(hosted, data, version)
         if header is None or not hosted.log.config.schema_rules:
-            return None  # the append refuses a bad header in the same step
+            # The append that follows refuses a batch with a bad header.
+            return None
         if header.records_count > WALK_RECORDS:
             return Appended(ErrorCode.MESSAGE_TOO_LARGE)
         batch = CheckedBatch(data, max(INFLATED_BYTES, hosted.rules.max_bytes))
@@ -113,11 +117,15 @@ class Validator:
             refusal = Appended(error.code, message=error.message)
         may_repeat = header.producer_id >= 0 and not hosted.error()
         if refusal and may_repeat and hosted.log.producers.check(header)[1] is not None:
-            return None  # a retry of a batch that is stored must be acknowledged
+            # The batch is a retry of one that is already stored, so it must be acknowledged.
+            return None
         return refusal
 
     async def _inspect(self, hosted: HostedPartition, batch: CheckedBatch) -> Appended | None:
-        """Judge each record. Raises `KafkaError` if that is not possible."""
+        """Check each record, and return the error for the batch, or None.
+
+        Raises `KafkaError` if the check cannot be completed.
+        """
         cache, topic, rules = self._cache, hosted.topic, hosted.log.config.schema_rules
         if not rules:
             return None
@@ -173,7 +181,8 @@ class Validator:
         if not cache.topic_exists:
             return Verdict(f"{has}, but this cluster has no registry: {cache.topic} does not exist")
         named = "{name}" in rule.subject
-        # An alias may lead to another context, where the same id is another schema.
+        # A subject alias may point to another registry context, where the same id means a different
+        # schema.
         context = context_of(qualify("", rule.context) if named else subject(""))
         if not named and ((reason := refusal("")) or not rule.payload):
             return Verdict(reason)
@@ -203,7 +212,10 @@ class Validator:
         return names
 
     async def _in_worker(self, topic: str, job: Callable[[Bench], Iterator[T]]) -> list[T]:
-        """What a job yields in another process. Raises `KafkaError` if it stalls or dies."""
+        """Run `job` in a worker process, and return the items that it yields.
+
+        Raises `KafkaError` if the process stalls or dies.
+        """
         turn = self._turns.setdefault(topic, asyncio.Lock())
         async with turn, self._workers:
             items: list[T] = []
@@ -237,13 +249,16 @@ class Validator:
 
 
 def _extended(known: tuple[bytes, ...], part: str, found: list[Findings]) -> tuple[bytes, ...]:
-    """The prefixes that have just passed, then the earlier ones."""
+    """Add the prefixes that have just passed in front of `known`, keeping at most `MAX_PREFIXES`."""
     passed = sorted({prefix for each in found for of, prefix in each.passed if of == part})
     return tuple(dict.fromkeys([*passed, *known]))[:MAX_PREFIXES]
 
 
 def _refusal(topic: str, found: list[Findings]) -> Appended | None:
-    """One bad record refuses its batch. The message names the first, for clients that show no more."""
+    """Build the error for a batch, or return None if all records passed. One bad record fails all.
+
+    The message describes the first bad record, because some clients show only the message.
+    """
     errors = tuple(error for each in found for error in each.errors)
     if not errors:
         return None

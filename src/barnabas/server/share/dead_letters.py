@@ -1,7 +1,8 @@
-"""Writes the dead letters of rejected and exhausted records (KIP-1191).
+"""Writes dead-letter records for records that were rejected or ran out of attempts (KIP-1191).
 
-A record stays in the state "archiving" until its letter is committed, however long that takes. A
-failover in between writes the letter again, so a letter can be duplicated but not lost.
+A record stays in the state "archiving" until its dead-letter record is committed, however long that
+takes. If the leader changes in between, the new leader writes the dead-letter record again. It can
+therefore be duplicated, but not lost.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class _Commit:
 
 
 class DeadLetterWriter:
-    """Produces dead letters with acks=all, to this node or to another."""
+    """Produces dead-letter records with acks=all, whichever broker leads the dead-letter topic."""
 
     def __init__(
         self,
@@ -87,7 +88,7 @@ class DeadLetterWriter:
         self._peers = peers
         self._channel = channel
         self._decoding = asyncio.Lock()
-        """One batch at a time is inflated, which bounds the memory."""
+        """Lets only one batch be decompressed at a time, which bounds the memory."""
 
     async def write(
         self,
@@ -97,7 +98,9 @@ class DeadLetterWriter:
         ranges: Sequence[Acquired],
         partition: SharePartition,
     ) -> list[int]:
-        """Store letters for the first offsets of `ranges`, and return those offsets.
+        """Write one batch of dead-letter records for the first offsets of `ranges`.
+
+        Returns the offsets that it has covered. The caller repeats the call for the rest.
 
         Raises `KafkaError`, with a message that tells the operator what to do.
         """
@@ -124,8 +127,12 @@ class DeadLetterWriter:
         return offsets[:count]
 
     async def _topic(self, name: str) -> Topic:
-        """The topic, if it may take dead letters. The node writes with its own rights, so a group
-        config alone must not be enough to write to any topic."""
+        """Return the dead-letter topic, after creating it if configured. Raises `KafkaError`.
+
+        The topic must have the configured name prefix, and must be enabled for dead letters. The
+        node writes with its own permissions, so without these checks a group config would be enough
+        to write to any topic.
+        """
         node = self._node
         prefix = str(node.config.value(NAME_PREFIX) or "")
         if name.startswith("__") or not name.startswith(prefix):
@@ -156,7 +163,11 @@ class DeadLetterWriter:
     async def _read(
         self, source: HostedPartition, reader: LogReader, offsets: list[int]
     ) -> tuple[list[int], dict[int, Record]]:
-        """The first of `offsets` that one read settles, and those of their records that exist."""
+        """Read the original records for as many of the leading `offsets` as one read covers.
+
+        Returns the covered offsets, and the records by offset. A record that is no longer in the
+        log is missing from the second.
+        """
         log_start = source.log.earliest_offset
         if offsets[0] < log_start:
             return [each for each in offsets if each < log_start], {}
@@ -218,7 +229,9 @@ class DeadLetterWriter:
         if isinstance(hosted, ErrorCode):
             return hosted
         if hosted.log.volume.usable < hosted.log.volume.reserve:
-            return ErrorCode.KAFKA_STORAGE_ERROR  # the reserve is for the node's own records
+            # Dead letters must not use the disk's reserve, which is kept for the node's internal
+            # records.
+            return ErrorCode.KAFKA_STORAGE_ERROR
         appended = append_own(hosted, batch)
         if appended.error:
             return appended.error
@@ -236,7 +249,11 @@ def _letter(
     run: Run,
     record: Record | None,
 ) -> NewRecord:
-    """Kafka's headers, and the worker's error under the names that `Consumer.process` uses."""
+    """Build the dead-letter record for one offset.
+
+    It has Kafka's dead-letter headers. If a worker reported an error, that is added under the
+    header names that `Consumer.process` uses.
+    """
     message = EXHAUSTED if run.attempts >= settings.delivery_limit else REJECTED
     reason = {
         "topic": source.topic,

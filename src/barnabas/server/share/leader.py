@@ -1,4 +1,26 @@
-"""`ShareLeader`: runs one `SharePartition` against its log, its coordinator and the clock."""
+"""`ShareLeader`: drives one `SharePartition` with its log, its share coordinator and timers.
+
+`SharePartition` (`partition.py`, which also defines *worker* and *run*) only makes decisions. A
+`ShareLeader` does the I/O for it, and is in one of three states:
+
+| state   | fields               | it ends when
+| ------- | -------------------- | --------------------------------------------------------------
+| loading | `partition` is None  | the state has been read from the share coordinator
+| serving | `partition` is set   | it closes, or a session attaches while it is idle (a new load)
+| closed  | `error` is set       | never; the next fetch creates a new `ShareLeader`
+
+It closes when this broker stops leading the partition, when the share coordinator fences it or
+fails permanently, or when it is idle and no session uses it. It is *idle* if no record is locked
+and no write is in progress.
+
+Every change to the partition is followed by `_changed`, which starts the work that is due. That is
+a task that writes changes to the share coordinator, a task that writes dead letters, and a timer
+for the next lock expiry or end of a delay. There is at most one of each.
+
+Loading also checks that the stored state still fits the log. After an unclean election the log may
+have lost records that were delivered, and new records will get their offsets. Their old state must
+be dropped, or the new records would count as finished.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +77,10 @@ if TYPE_CHECKING:
 log = logging.getLogger("barnabas.server")
 
 IN_FLIGHT_MAX: Final = 1_000_000
-"""Runs and locked records on a node. Errors that wait for their dead letters count by their size."""
+"""Limits the memory of all share partitions of a node, counted as runs plus locked records.
+
+An error text that waits for its dead letter counts as one run for every `RUN_BYTES` bytes.
+"""
 RUN_BYTES: Final = 250
 CROWDED_LOCKS: Final = 20
 """The limit on record locks of each share partition while the node is above `IN_FLIGHT_MAX`."""
@@ -63,16 +88,19 @@ MIN_READ_BYTES: Final = 16 * 1024
 WARN_MS: Final = 60_000
 LATEST_KEPT: Final = 1_000
 LOGGED_RANGES: Final = 200
-"""Ranges of offsets in one line of the log."""
+"""The most ranges of offsets that one log line lists."""
 _ON_THE_WIRE: Final = {FAILED: RELEASE, POSTPONED: RELEASE, ALONE: RENEW}
 UNATTENDED_ATTEMPTS: Final = 100
-"""After so many failures, the dead letters of a group without members wait for its next fetch. The
-group may have been deleted, which a leader is not notified of."""
+"""How many failed dead-letter writes close a share partition that no session uses.
+
+The writes resume at the group's next fetch. Without this limit they could go on for ever, because a
+leader is not notified when the group is deleted.
+"""
 _FENCED: Final = (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
 
 
 class GivenUpIn(NamedTuple):
-    """Where a record was given up, and whether it gets a dead letter."""
+    """The share partition in which a record was given up, and whether it gets a dead letter."""
 
     group_id: str
     topic: str
@@ -82,27 +110,30 @@ class GivenUpIn(NamedTuple):
 
 @dataclass(slots=True)
 class ShareCounters:
-    """The totals of a node, for its limits and its metrics. All count offsets."""
+    """A node's totals over all share partitions, for its limits and metrics. Most count offsets."""
 
     in_flight: int = 0
     weight: int = 0
-    """What `IN_FLIGHT_MAX` limits."""
+    """The current total that `IN_FLIGHT_MAX` limits."""
     given_up: int = 0
     dropped: int = 0
-    """Given up without a dead letter."""
+    """Offsets that were given up without a dead letter."""
     acquired: int = 0
     expired: int = 0
     deleted: int = 0
-    """Removed from the log before their group had finished them."""
+    """Offsets that were deleted from the log before their group had finished them."""
     dead_letters: int = 0
     failed_dead_letter_writes: int = 0
     acknowledged: Counter[int] = field(default_factory=Counter)
-    """By the type of the acknowledgement."""
+    """Acknowledged offsets, by the type of the acknowledgement."""
     latest: dict[GivenUpIn, tuple[int, int]] = field(default_factory=dict)
-    """The offset that was last given up, and the monotonic time of that; oldest first."""
+    """For each share partition, the offset that it last gave up and the monotonic time of that.
+
+    The oldest entry comes first.
+    """
 
     def note_latest(self, source: GivenUpIn, offset: int, now_ms: int) -> None:
-        """Add to `latest`, which keeps `LATEST_KEPT` entries."""
+        """Record a given-up offset in `latest`, which keeps the newest `LATEST_KEPT` entries."""
         self.latest.pop(source, None)
         self.latest[source] = offset, now_ms
         if len(self.latest) > LATEST_KEPT:
@@ -110,7 +141,7 @@ class ShareCounters:
 
 
 class LeaderParts(NamedTuple):
-    """What all share partitions of a node use."""
+    """The services and counters that all `ShareLeader`s of a node share."""
 
     node: NodeContext
     reader: Callable[[HostedPartition], LogReader]
@@ -118,7 +149,7 @@ class LeaderParts(NamedTuple):
     dead_letters: DeadLetterWriter
     counters: ShareCounters
     settings: Callable[[str], DeliverySettings]
-    """By group id."""
+    """Returns the current settings for a group id."""
     on_close: Callable[[ShareLeader], None]
 
 
@@ -132,7 +163,10 @@ class Waiter(Protocol):
 
 
 class Delivery(NamedTuple):
-    """The acquired offsets, and the whole batches that hold them."""
+    """The result of an acquisition: the acquired offsets, and the complete batches that hold them.
+
+    `alone` says that the worker must run the record while it runs nothing else.
+    """
 
     acquired: list[Acquired]
     records: bytes
@@ -140,8 +174,12 @@ class Delivery(NamedTuple):
 
 
 class ShareLeader:
-    """Exists while a session uses it or work is unfinished. Once `error` is set it is closed for
-    good, and the next fetch loads a new one from the share coordinator."""
+    """Serves one share partition on the broker that leads it.
+
+    It exists while a session uses it or it has unfinished work. Once `error` is set it is closed
+    permanently, and the next fetch creates a new one, which loads the state from the share
+    coordinator.
+    """
 
     def __init__(self, parts: LeaderParts, key: ShareKey, hosted: HostedPartition) -> None:
         self._parts = parts
@@ -150,7 +188,7 @@ class ShareLeader:
         self.hosted = hosted
         self.error = ErrorCode.NONE
         self.partition: SharePartition | None = None
-        """None while it loads."""
+        """The delivery state, or None while that is being loaded."""
         self.sessions = 0
         self.has_workers = False
         self.waiters: dict[Waiter, None] = {}
@@ -165,7 +203,8 @@ class ShareLeader:
         self._timer_ms = 0
         self._in_flight = self._weight = 0
         self._full_since: tuple[int, int] = (-1, 0)
-        """The partition's end when it last ran out of capacity, and the time."""
+        """The partition's `end` when it last ran out of capacity, and the monotonic time of that.
+        """
         self._quiet_until_ms: dict[str, int] = {}
         self._record_bytes = 1_024
         """The average size of a record in the last read."""
@@ -179,20 +218,26 @@ class ShareLeader:
     # -- members ---------------------------------------------------------------------------------
 
     def attach(self) -> None:
-        """A session starts to use it. An idle partition is loaded again, because the group may have
-        been reset or recreated since, which a leader is not notified of."""
+        """Count a session that starts to use this share partition.
+
+        If the partition is idle, its state is loaded again. The group may have been reset or
+        recreated since the last load, and a leader is not notified of that.
+        """
         self.sessions += 1
         if self._is_idle(but_for_dead_letters=self._stalled):
             self.partition = None
             self._node.spawn(self._load())
 
     def detach(self) -> None:
-        """A session stops using it."""
+        """Stop counting a session. If no session is left, the leader closes as soon as it is idle."""
         self.sessions -= 1
         self._changed()
 
     def next_offset(self, worker_id: str | None = None) -> int | None:
-        """Where the next acquisition would read, if this worker, or any member, can acquire anything."""
+        """The offset at which the next acquisition would read, or None if nothing can be acquired.
+
+        With `worker_id` the result is for that worker. Without it, the result is for any member.
+        """
         partition = self._current()
         if partition is None:
             return None
@@ -207,7 +252,7 @@ class ShareLeader:
         return offset if offset is not None and offset < upper else None
 
     def held_back(self) -> HeldBack | None:
-        """Why a worker has got no records; None if none are due."""
+        """The reason why a worker got no records although some are due, or None if none are due."""
         if (partition := self._current()) is None:
             return HeldBack.NOT_READY
         reason = partition.held_back(has_new=partition.end < self._upper(partition))
@@ -221,7 +266,9 @@ class ShareLeader:
         )
 
     def _note_full(self, partition: SharePartition, now_ms: int) -> None:
-        """Warn if members have asked in vain for a lock period, although records wait."""
+        """Log a warning if new records have been blocked by the limits for longer than a lock
+        lasts.
+        """
         end, since_ms = self._full_since
         if end != partition.end:
             self._full_since = partition.end, now_ms
@@ -233,7 +280,7 @@ class ShareLeader:
             self._warn(text, end, partition.start, partition.locks, len(partition.runs.delayed))
 
     def waiting_bytes(self) -> int | None:
-        """An estimate of what could be fetched. None means plenty."""
+        """Estimate how many bytes could be fetched. None means that the caller should not wait."""
         offset = self.next_offset()
         if offset is None or self.partition is None:
             return 0
@@ -245,12 +292,16 @@ class ShareLeader:
     async def read(
         self, max_records: int, max_bytes: int, worker_id: str | None, *, at_least_one: bool
     ) -> Read | None:
-        """Read where records are available, for `acquire`. Raises `KafkaError`."""
+        """Read batches from `next_offset` on, to pass to `acquire`. Raises `KafkaError`.
+
+        Returns None if no records are available.
+        """
         offset, partition = self.next_offset(worker_id), self.partition
         if offset is None or partition is None:
             return None
         wanted = min(max_records, partition.settings.max_locks) * self._record_bytes
-        wanted += 2 * self._batch_bytes  # the records begin and end within batches
+        # The wanted records may begin and end in the middle of a batch.
+        wanted += 2 * self._batch_bytes
         try:
             found = await self._reader.read(
                 offset,
@@ -260,7 +311,7 @@ class ShareLeader:
                 aborted=partition.settings.committed_only,
             )
         except OffsetOutOfRange:
-            return None  # retention passed it during a cold read
+            return None  # retention deleted the offset while the read waited for the disk
         if not found.batches:
             return None
         position, last = found.batches[-1]
@@ -272,7 +323,7 @@ class ShareLeader:
     def acquire(
         self, member_id: str, read: Read, max_records: int, *, strict: bool, worker: bool
     ) -> Delivery:
-        """Lock those records of a read that are still available."""
+        """Lock the records of `read` that are still available, for the member `member_id`."""
         partition, offset, found = read
         if partition is not self._current():
             return Delivery([], b"")
@@ -290,7 +341,10 @@ class ShareLeader:
         return Delivery(acquired, _batches_of(found, acquired), alone)
 
     def acknowledge(self, member_id: str, verdicts: Sequence[Acknowledgement]) -> int:
-        """Apply a member's verdicts. Returns the write to pass to `saved`. Raises `KafkaError`."""
+        """Apply a member's acknowledgements. Raises `KafkaError`.
+
+        Returns the number of the write that will store them, to pass to `saved`.
+        """
         partition = self._current()
         if partition is None:
             raise KafkaError(
@@ -310,21 +364,28 @@ class ShareLeader:
         return partition.needed_write
 
     async def saved(self, partition: SharePartition, write: int, timeout_ms: int) -> ErrorCode:
-        """Wait until a write of `partition` has succeeded. After an error it may still succeed."""
+        """Wait until write number `write` of `partition` is stored with the share coordinator.
+
+        Returns NONE, or the error that ended the wait. After an error the write may still succeed.
+        """
         await self._saved.until(lambda: partition.saved >= write or bool(self.error), timeout_ms)
         if partition.saved >= write:
             return ErrorCode.NONE
         return self.error or ErrorCode.REQUEST_TIMED_OUT
 
     def release(self, member_id: str, *, failed: bool) -> None:
-        """Release all that a member holds."""
+        """Release all records that a member holds. See `SharePartition.release_member`."""
         if (partition := self._current()) is not None:
             partition.release_member(member_id, self._now(), failed=failed)
             self._changed()
 
     def wake(self, *, also_patient: bool = True) -> None:
-        """Wake the fetch that has waited longest; it wakes the next one if it leaves records. Those
-        that wait for a minimum of bytes each decide for themselves."""
+        """Wake waiting fetches if records are available.
+
+        Of the fetches that take any amount, only the one that has waited longest is woken. It wakes
+        the next one when it finishes, if records are left. Fetches that wait for `min_bytes` are
+        all woken, unless `also_patient` is False, and each checks whether there is enough for it.
+        """
         if not self.waiters or self.next_offset() is None:
             return
         woken = [each for each in self.waiters if also_patient and each.min_bytes > 1]
@@ -336,7 +397,7 @@ class ShareLeader:
     # -- the partition ---------------------------------------------------------------------------
 
     def notify(self, key: PartitionKey) -> None:
-        """The log or its leadership has changed (`replicas.partition.Watcher`)."""
+        """React to a change of the log or its leadership (`replicas.partition.Watcher`)."""
         del key
         epoch = self.hosted.replica.leader_epoch
         # If an epoch was skipped, another broker may have led in between.
@@ -362,7 +423,7 @@ class ShareLeader:
             waiter.wake()
 
     def _warn(self, text: str, *arguments: object) -> None:
-        """Log each text at most once in `WARN_MS`."""
+        """Log a warning, but each `text` at most once in `WARN_MS`."""
         now_ms = self._node.clock.monotonic_ms()
         if now_ms >= self._quiet_until_ms.get(text, now_ms):
             self._quiet_until_ms[text] = now_ms + WARN_MS
@@ -377,7 +438,7 @@ class ShareLeader:
         return self.hosted.replica.high_watermark
 
     def _current(self) -> SharePartition | None:
-        """The partition with today's settings, if it is being served."""
+        """The partition, updated with the group's current settings. None while loading or closed."""
         if self.error or self.partition is None:
             return None
         settings = self._parts.settings(self.key.group_id).for_topic(self.hosted.topic)
@@ -387,14 +448,22 @@ class ShareLeader:
         return self.partition
 
     def _is_idle(self, *, but_for_dead_letters: bool = False) -> bool:
-        """Whether all state is stored with the share coordinator."""
+        """Whether no record is locked and no write is in progress, so that the state can be
+        dropped.
+
+        With `but_for_dead_letters`, unfinished dead-letter writes are ignored.
+        """
         partition = self.partition
         if partition is None or self.error or self._writing:
             return False
         return (but_for_dead_letters or not self._archiving) and not partition.has_locks
 
     def _changed(self) -> None:
-        """Start the work that the partition's state calls for."""
+        """Update the counters after a change, and start the writes and the timer that are now
+        needed.
+
+        If the partition is idle and has no session, this closes it.
+        """
         partition = self.partition
         if partition is None or self.error:
             return
@@ -451,7 +520,8 @@ class ShareLeader:
     async def _read_state(self) -> SharePartition:
         index, epoch = self.key.partition, self._leader_epoch
         inherited = False
-        if epoch > 0:  # asked first, because a read stores this leader's epoch
+        # Get the stored leader epoch from the summary first, because READ replaces it with ours.
+        if epoch > 0:
             asked = summary_request.PartitionData(index, epoch)
             stored_epoch = (await self._call_while_loading(SUMMARY, asked)).leader_epoch
             inherited = stored_epoch < epoch
@@ -462,7 +532,7 @@ class ShareLeader:
         settings, start = self._parts.settings(self.key.group_id), result.start_offset
         ranges = from_batches(result.state_batches)
         if start == NO_OFFSET:
-            # Stored before anything is delivered: the next leader must not pick a later start.
+            # Store the start before any delivery, or the next leader might choose a later one.
             start = await self._first_offset(settings)
             await self._write(Changes(0, start, 0, []))
         elif inherited and _reached(result) > self.hosted.log.end_offset:
@@ -478,9 +548,13 @@ class ShareLeader:
         return -1 if topic is None else topic.partitions[self.key.partition].unclean_epoch
 
     async def _rewind_if_diverged(self, stored_epoch: int) -> None:
-        """State that was stored in `stored_epoch` cannot be about records of later epochs.
+        """Rewind if the stored state covers offsets that an unclean election has replaced.
 
-        The read leaves the stored epoch as it is, so an interrupted load repeats this check.
+        State that was stored in `stored_epoch` cannot describe records of later epochs. So if it
+        reaches into a later epoch of this log, it is about records that were lost.
+
+        This reads with `stored_epoch`, which leaves the stored epoch unchanged. If the load is
+        interrupted, the next load therefore repeats the check.
         """
         asked = read_request.PartitionData(self.key.partition, stored_epoch)
         result = await self._call_while_loading(READ, asked)
@@ -488,14 +562,17 @@ class ShareLeader:
         own = self.hosted.log
         later = (start for epoch, start in own.epochs.entries() if epoch > stored_epoch)
         diverged = next(later, own.end_offset)
-        # Records below the log start are gone either way, and so are their epochs.
+        # Offsets below the log start need no rewind: their records and their epochs are deleted
+        # anyway.
         if _reached(result) > max(diverged, own.earliest_offset):
             await self._rewind(min(result.start_offset, diverged))
 
     async def _rewind(self, start: int) -> None:
-        """Forget the state of offsets that the log has lost, since new records will get them.
+        """Restart delivery at `start`, because the log has lost offsets that new records will
+        reuse.
 
-        Only an initialization can move the stored start back.
+        This initializes the share partition again, which is the only way to move the stored start
+        offset back.
         """
         text = "the log has lost records that were delivered; delivery restarts at offset %d"
         self._warn(text, start)
@@ -516,7 +593,10 @@ class ShareLeader:
         return end if found is None else min(end, found)
 
     async def _write(self, changes: Changes) -> None:
-        """Repeat a write until it succeeds. Raises `KafkaError` if it never can."""
+        """Store changes with the share coordinator, and retry until that succeeds.
+
+        Raises `KafkaError` after a permanent error, or once this leader is closed.
+        """
         batches = to_batches(changes.ranges, write_request.StateBatch)
         while not self.error:
             part = write_request.PartitionData(
@@ -549,7 +629,11 @@ class ShareLeader:
         self._changed()
 
     def _report(self, given_up: Sequence[GivenUp], settings: DeliverySettings) -> None:
-        """Log and count every offset. This precedes the write, so that a crash cannot hide one."""
+        """Log and count every offset that was given up.
+
+        This runs before the write that stores the decision, so that a crash cannot hide a lost
+        record.
+        """
         counters = self._parts.counters
         found: dict[tuple[str, bool], list[str]] = {}
         for _, first, last, cause, has_letter in given_up:
@@ -589,7 +673,8 @@ class ShareLeader:
         node, counters = self._node, self._parts.counters
         failures = 0
         while self._current() is partition and (ranges := partition.archiving()):
-            # Letters were turned off, or would come back to this group for ever.
+            # Write no dead letters if they were turned off meanwhile, or if this is the dead-letter
+            # topic itself. In that case they would be delivered to this group again, without end.
             if partition.settings.dead_letter_topic in ("", self.hosted.topic):
                 if partition.settings.dead_letter_topic:
                     text = "offset %d failed in the group's own dead letter topic, and stays there"
@@ -626,7 +711,7 @@ class ShareLeader:
 
 
 class Read(NamedTuple):
-    """What was read for `partition`, beginning at `offset`."""
+    """The batches that `ShareLeader.read` has read for `partition`, beginning at `offset`."""
 
     partition: SharePartition
     offset: int

@@ -1,7 +1,8 @@
-"""`ShareOffsets`: the group coordinator's side of share state. It initializes, resets and deletes.
+"""`ShareOffsets`: initializes, resets and deletes share partitions, on the group coordinator.
 
-Each operation records its intent in the group, asks the share coordinator, and records the result
-(`groups/share/partitions.py`). The operations of one group run one after the other.
+Each operation has three steps. It records its intent in the group, sends requests to the share
+coordinator, and records the result in the group (`groups/share/partitions.py`). The operations of
+one group run one at a time.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 AT_ONCE: Final = 100
-"""Partitions of one operation that wait for the share coordinator at the same time."""
+"""The most partitions for which one operation calls the share coordinator concurrently."""
 LIST_TIMEOUT_MS: Final = 5_000
 _CONSUMER: Final = -1
 _EARLIEST: Final = -2
@@ -51,7 +52,10 @@ _LATEST: Final = -1
 
 
 class ShareOffsets:
-    """All methods raise `KafkaError` if the group or its coordinator refuses."""
+    """Manages the share partitions of the groups that this node coordinates.
+
+    All methods raise `KafkaError` if the group or its coordinator refuses the operation.
+    """
 
     def __init__(
         self,
@@ -75,7 +79,10 @@ class ShareOffsets:
         )
 
     async def decide(self, group_id: str, decide: Callable[[GroupsState, Effects, Now], T]) -> T:
-        """Run a decision on the group's shard. Returns or raises once the log is committed."""
+        """Run `decide` on the group's shard, and return its result or raise its error.
+
+        In both cases this first waits until the shard's log is committed.
+        """
         outcome: list[T | KafkaError] = []
 
         def run(shard: GroupShard, now: Now, ticket: Ticket) -> Effects:
@@ -94,8 +101,10 @@ class ShareOffsets:
         return result
 
     def initialize_soon(self, group_id: str) -> None:
-        """Initialize the group's new partitions, if it has any. After a failure the next heartbeat
-        calls this again."""
+        """Start a task that initializes the group's new partitions, if it has any.
+
+        Every heartbeat calls this, so a failed attempt is repeated after the next heartbeat.
+        """
         runtime = self._coordinators.groups.runtime
         shard = runtime.shard(runtime.partition_of(group_id))
         group = None if shard is None else shard.state.groups.get(group_id)
@@ -107,7 +116,8 @@ class ShareOffsets:
     async def _initialize_new(self, group_id: str) -> None:
         def pending(state: GroupsState, *_: object) -> tuple[int, dict[TopicIdPartition, int]]:
             group = find_group(state, group_id)
-            # A partition that is added to a topic starts at 0, or `latest` would skip its first records.
+            # A partition that was added to an already initialized topic starts at offset 0. With
+            # the reset policy `latest`, its first records would otherwise be skipped.
             return group.epoch, {
                 (topic, index): 0 if topic in group.partitions.initialized else NO_OFFSET
                 for topic, indexes in group.partitions.initializing.items()
@@ -121,14 +131,14 @@ class ShareOffsets:
             if not all(map(_has_state, results.values())):
                 self._failures.note()
         except KafkaError:
-            pass  # the group is gone, or has another coordinator, which takes over
+            pass  # the group was deleted, or its new coordinator takes over
         finally:
             self._initializing.discard(group_id)
 
     async def reset(
         self, group_id: str, starts: Mapping[TopicIdPartition, int]
     ) -> dict[TopicIdPartition, initialize_response.PartitionResult]:
-        """Set the start offsets of an empty group, and discard what is in flight there."""
+        """Set the start offsets of an empty group, and discard those partitions' delivery state."""
         wanted = _by_topic(starts)
         async with self._exclusive(group_id):
             epoch = await self.decide(
@@ -145,8 +155,12 @@ class ShareOffsets:
         *,
         whole_topics: bool = False,
     ) -> dict[TopicIdPartition, initialize_response.PartitionResult]:
-        """With `whole_topics`, one failure repeats the whole topic: else the failed partitions would
-        pass for added ones."""
+        """Initialize share partitions at `starts`, and record in the group which ones succeeded.
+
+        With `whole_topics`, a topic is recorded only if all its partitions succeeded, and is
+        otherwise retried in full. If it were recorded, its failed partitions would be mistaken for
+        newly added ones, which start at offset 0.
+        """
         parts = {
             name: initialize_request.PartitionData(name[1], epoch, start)
             for name, start in starts.items()
@@ -162,8 +176,10 @@ class ShareOffsets:
         return results
 
     async def delete(self, group_id: str, topic_ids: list[bytes] | None) -> dict[bytes, ErrorCode]:
-        """Delete an empty group's state of these topics, or of all. The result lacks topics that
-        the group has no state of."""
+        """Delete an empty group's state for these topics, or for all topics if `topic_ids` is None.
+
+        Returns an error code for each topic for which the group had state.
+        """
         async with self._exclusive(group_id):
             doomed = await self.decide(
                 group_id,
@@ -171,7 +187,8 @@ class ShareOffsets:
                     state, group_id, topic_ids, effects
                 ),
             )
-            # The share coordinator forgets deleted topics by itself.
+            # The share coordinator drops the state of deleted topics by itself, so those are
+            # skipped.
             topics = filter(None, map(self._node.image.topics.by_id.get, doomed))
             parts = {
                 (t.id, p): delete_request.PartitionData(p) for t in topics for p in t.partitions
@@ -189,21 +206,26 @@ class ShareOffsets:
     async def summaries(
         self, group_id: str, names: Iterable[TopicIdPartition]
     ) -> dict[TopicIdPartition, summary_response.PartitionResult]:
-        """The stored start offsets, and how many later records are finished."""
+        """Read each partition's stored start offset, and its count of finished records after that."""
         parts = {name: summary_request.PartitionData(name[1], -1) for name in names}
         return await self._call_all(SUMMARY, group_id, parts)
 
     async def lags(
         self, group_id: str, summaries: Mapping[TopicIdPartition, summary_response.PartitionResult]
     ) -> dict[TopicIdPartition, int]:
-        """How many unfinished offsets each log has. Partitions that do not answer are left out."""
+        """Count the offsets in each partition's log that the group has not finished.
+
+        A partition is left out if its leader or its share coordinator does not respond.
+        """
         ends = await self._log_offsets(summaries, _LATEST)
         lags: dict[TopicIdPartition, int] = {}
         purged: dict[TopicIdPartition, Message] = {}
         firsts = await self._log_offsets(ends, _EARLIEST)
         for name, first in firsts.items():
             start, complete = summaries[name].start_offset, summaries[name].delivery_complete_count
-            if first > start and complete:  # some of the finished ones may be deleted too
+            # `complete` may include records that were deleted from the log, so read the exact
+            # ranges.
+            if first > start and complete:
                 purged[name] = read_request.PartitionData(name[1], NO_EPOCH)
             else:
                 lags[name] = max(0, ends[name] - max(first, start) - complete)
@@ -218,7 +240,10 @@ class ShareOffsets:
     async def _log_offsets(
         self, names: Iterable[TopicIdPartition], which: int
     ) -> dict[TopicIdPartition, int]:
-        """The first offsets or the high watermarks of those partitions whose leaders answer."""
+        """Get the partitions' log start offsets or high watermarks, as `which` selects.
+
+        A partition is left out if its leader does not respond.
+        """
         found: dict[TopicIdPartition, int] = {}
         remote: dict[int, dict[str, list[list_request.ListOffsetsPartition]]] = {}
         topics = self._node.image.topics
@@ -251,7 +276,11 @@ class ShareOffsets:
     async def _call_all(
         self, api: StateApi[R], group_id: str, parts: Mapping[TopicIdPartition, Message]
     ) -> dict[TopicIdPartition, R]:
-        """Once a whole chunk has found no coordinator, the rest fails without another wait."""
+        """Call the share coordinator for each partition, `AT_ONCE` partitions at a time.
+
+        If no call in a chunk finds its coordinator, the remaining partitions fail immediately with
+        COORDINATOR_NOT_AVAILABLE.
+        """
         names = list(parts)
         results: dict[TopicIdPartition, R] = {}
         unavailable = ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -278,7 +307,10 @@ class ShareOffsets:
 
 
 def _has_state(result: initialize_response.PartitionResult) -> bool:
-    """A fenced initialization has found newer state, which serves as well."""
+    """Whether the partition has state after an initialization.
+
+    FENCED_STATE_EPOCH counts as success, because it means that newer state exists.
+    """
     return result.error_code in (ErrorCode.NONE, ErrorCode.FENCED_STATE_EPOCH)
 
 

@@ -1,19 +1,45 @@
-"""`SharePartition`: which records of one partition a share group may get, holds or has finished. Pure.
+"""`SharePartition`: the delivery state of one partition's records for one share group. Pure.
 
-    available -> acquired -> acknowledged                      accepted
-                          -> available                         released, or its lock expired
-                          -> [archiving ->] archived           rejected, or out of attempts
+**States.** Consecutive offsets with the same state form a *run* (`runs.py`). A record that is
+ACKNOWLEDGED or ARCHIVED is *finished*, and is never delivered again.
 
-Only a record's own failure counts against it, as far as its client can tell us. A *worker* is a client
-that uses `wire/share_tags.py`. When one is lost, any of its records may have killed it, so none is blamed.
-A record that loses two workers in a row is a *suspect*. A worker gets one suspect at a time beside its
-other records, and one more at a time for each that ends harmlessly. That separates a record that kills
-from its neighbours, and stops nothing. After four losses a record runs *alone*, and only then does a
-loss count. For other clients every delivery counts, as in Kafka.
+| from      | event                                             | to
+| --------- | ------------------------------------------------- | ----------------------------
+| AVAILABLE | a member acquires it                              | ACQUIRED
+| AVAILABLE | it is a marker, aborted, compacted or deleted     | ARCHIVED
+| ACQUIRED  | accepted                                          | ACKNOWLEDGED
+| ACQUIRED  | renewed                                           | ACQUIRED, with a new lock
+| ACQUIRED  | released or lost, and attempts are left           | AVAILABLE, perhaps delayed
+| ACQUIRED  | rejected, or released or lost on its last attempt | ARCHIVING
+| ACQUIRED  | the member reports a gap at its offset            | ARCHIVED
+| ARCHIVING | its dead-letter record is committed               | ARCHIVED
 
-Changes apply at once and are collected for the next write to the share coordinator. A write is repeated
-until it succeeds, so nothing is ever rolled back; a released record is not delivered again, and a dead
-letter is not written, before the write that holds its change has succeeded.
+A group without a dead-letter topic skips ARCHIVING.
+
+**Locks.** An acquired record is locked for one member (`Run.owner`) until `Run.until_ms`, and only
+that member may acknowledge it. The delivery is *lost* if the lock expires or the member's session is
+closed first. Locks are never stored, so a new leader delivers locked records again.
+
+**Attempts.** A record is given up after `delivery_limit` attempts. For ordinary clients every
+delivery is an attempt, as in Kafka. A *worker* is a client that reports why it releases a record
+(`wire/share_tags.py`). For workers only a failure of the record itself is an attempt. Other
+deliveries, such as postponed ones, are *excused* (`Run.excused`).
+
+A worker runs many records at a time. If it dies, any of them may be the cause, so all its lost
+deliveries are excused. `Run.crashes` counts such losses in a row, and is used to single out a
+record that kills its workers:
+
+- After two losses a record is a *suspect*. A worker gets one suspect at a time, along with its
+  other records. Each suspect that ends without a loss allows one more at a time. This separates the
+  harmful record from its neighbours without stopping the partition.
+- After four losses a record is delivered by itself, and its worker runs it *alone*. Once the worker
+  confirms that with an `ALONE` renewal, a further loss counts as an attempt, and so do the earlier
+  ones.
+
+**Writes.** A change takes effect in memory immediately, and is collected for the next write to the
+share coordinator. Writes are numbered. Each is retried until it succeeds, so nothing is ever rolled
+back. A released record is not delivered again, and a dead-letter record is not written, until the
+write with that change has succeeded (`Run.write` is at most `saved`).
 """
 
 from __future__ import annotations
@@ -41,32 +67,40 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.share_tags import GivenUp, HeldBack
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
-"""The types of acknowledgements."""
+"""Kafka's acknowledgement types. The negative ones below are selected by Barnabas's tagged fields.
+"""
 UNSEEN: Final = -1
-"""A release that undoes the acquisition."""
+"""A release of a record that the application never saw. It undoes the acquisition."""
 POSTPONED: Final = -2
-"""A release that does not count, with a delay of its own."""
+"""A release with a delay that the worker chooses. It does not count as an attempt."""
 FAILED: Final = -3
-"""A release that asks for a backoff."""
+"""A release after a failure. The redelivery is delayed even if the group configures no delay."""
 ALONE: Final = -4
-"""A renewal of a record that now runs alone."""
+"""A renewal by which a worker confirms that it has begun to run the record alone."""
 
 BATCH_OVERSHOOT: Final = 10_000
-"""How far the end of a batch may reach beyond the limit on record locks and still be acquired whole."""
+"""By how many records an acquisition may exceed the lock limit in order to finish a batch."""
 SUSPECT_CRASHES: Final = 2
 ALONE_CRASHES: Final = 4
 SPARE_RUNS: Final = 2_000
-"""How far redeliveries may exceed `max_runs`. This many offsets from the start need no capacity."""
+"""How far redeliveries may exceed `max_runs`.
+
+This many offsets from `start` on can always be redelivered, so a full partition still makes
+progress.
+"""
 EXACT_DELAYS: Final = 1_000
-"""Beyond this many delayed runs, a worker's delays are rounded up so that neighbours share a run."""
+"""With more delayed runs than this, workers' delays are rounded up so that neighbours share a run.
+"""
 STORED_ERRORS: Final = 500
 MAX_DELIVERIES: Final = 32_000
-"""The count is an int16. Excused deliveries stop raising it here."""
+"""Excused deliveries do not raise the delivery count beyond this, because it is an int16."""
 WORKER_LOST: Final = b"WorkerLost\0The worker died or its lock expired while it ran only this job."
 
 
 class Acknowledgement(NamedTuple):
-    """One verdict on consecutive offsets; `last` is included."""
+    """A member's verdict (an acknowledgement type) on the offsets from `first` to `last`,
+    inclusive.
+    """
 
     first: int
     last: int
@@ -84,7 +118,7 @@ class BatchOffsets(NamedTuple):
 
 
 class Acquired(NamedTuple):
-    """Offsets that a member now holds, for their delivery of this number."""
+    """A range of acquired offsets, and their delivery count including this delivery."""
 
     first: int
     last: int
@@ -92,7 +126,10 @@ class Acquired(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """One write to the share coordinator. `complete` counts finished offsets from `start` on."""
+    """The content of one write to the share coordinator.
+
+    `number` identifies the write. `complete` counts the finished offsets from `start` on.
+    """
 
     number: int
     start: int
@@ -102,7 +139,7 @@ class Changes(NamedTuple):
 
 
 class _Trial(NamedTuple):
-    """A worker may get `free` more suspects, of those that have lost this many workers."""
+    """A worker's allowance of suspects: `free` more, among those with exactly `crashes` losses."""
 
     crashes: int
     free: int
@@ -111,7 +148,11 @@ class _Trial(NamedTuple):
 def parse_acknowledgements(
     batches: Iterable[tuple[int, int, Sequence[int]]], *, may_renew: bool
 ) -> list[Acknowledgement]:
-    """Check a request's (first, last, types) and join equal verdicts. Raises `KafkaError`."""
+    """Validate a request's `(first, last, types)` batches, and convert them to acknowledgements.
+
+    Consecutive offsets of a batch that have the same type become one acknowledgement. Raises
+    `KafkaError`.
+    """
     found: list[Acknowledgement] = []
     for first, last, types in batches:
         if first > last or (found and first <= found[-1].last):
@@ -131,7 +172,10 @@ def parse_acknowledgements(
 
 
 class SharePartition:
-    """Invariant: everything below `start` is finished; nothing from `end` on was ever delivered.
+    """The state machine of one share partition. The module's docstring describes it.
+
+    Invariant: every offset below `start` is finished, and no delivery is recorded for any offset
+    from `end` on. `runs` has the state of the offsets in between.
 
     `settings` may be replaced at any time.
     """
@@ -149,9 +193,10 @@ class SharePartition:
         self._given_up: list[GivenUp] = []
         self._dirty = False
         self._cleared = 0
-        """How many suspects have ended harmlessly since a worker was last lost."""
+        """How many suspects have ended without a loss since a delivery was last lost."""
         for each in merge(stored, start):
-            self.runs.append(Run(self.end, each.first - 1))  # a hole was never acknowledged
+            # Offsets between the stored ranges were never acknowledged, so they are available.
+            self.runs.append(Run(self.end, each.first - 1))
             run = Run(*each)
             if each.state not in (*FINISHED, ARCHIVING):
                 run.state = AVAILABLE
@@ -177,14 +222,18 @@ class SharePartition:
         return self.runs.offsets[ACQUIRED] + self.runs.offsets[ARCHIVING]
 
     def run_at(self, offset: int) -> Run:
-        """The state of an offset between `start` and `end`."""
+        """The run that contains `offset`, which must be between `start` and `end`."""
         return self.runs.overlapping(offset, offset)[0]
 
     # -- acquiring -------------------------------------------------------------------------------
 
     def next_offset(self, now: Now, worker_id: str | None = None) -> int | None:
-        """Where to read the log for the next acquisition, by this worker or by any member. None if
-        nothing may be acquired."""
+        """The offset at which to read the log for the next acquisition, or None if none is
+        possible.
+
+        Redeliveries come before new records. With `worker_id`, suspects that this worker may not
+        get are skipped.
+        """
         self._end_delays(now)
         trial = None
         for run in filter(self._is_ready, self.runs.ready):
@@ -196,15 +245,22 @@ class SharePartition:
         return self.end if self.capacity() > 0 else None
 
     def _trial(self, worker_id: str) -> _Trial:
-        """Those with the fewest losses go first, because they are the least likely to kill. Those for
-        which one more loss would mean running alone stay one at a time."""
+        """Work out which suspects a worker may get next, and how many.
+
+        Suspects with the fewest losses go first, because they are the least likely to kill the
+        worker. Suspects that would have to run alone after one more loss are always given one at a
+        time.
+        """
         held = sum(r.size for r in self.runs.acquired if r.owner == worker_id and _is_suspect(r))
         waiting = (r.crashes for r in self.runs.ready if _is_suspect(r) and self._is_ready(r))
         crashes = min(waiting)
         return _Trial(crashes, 1 + self._cleared * (crashes < ALONE_CRASHES - 1) - held)
 
     def held_back(self, *, has_new: bool) -> HeldBack | None:
-        """Why a worker gets no records although some are due. `has_new`: the log goes on after `end`."""
+        """The reason why a worker gets no records although some are due, or None if none are due.
+
+        `has_new` says whether the log has records from `end` on.
+        """
         if has_new and self.capacity() <= 0:
             if self.locks < self.settings.max_locks:
                 return HeldBack.DELAYS
@@ -214,10 +270,11 @@ class SharePartition:
         return HeldBack.NOT_READY if has_new or self.runs.ready else None
 
     def capacity(self, overshoot: int = 0) -> int:
-        """How many new records may be acquired.
+        """How many new records may be acquired. If any may, `overshoot` more are allowed.
 
         Kafka counts every offset from the first unfinished one as locked, so one long job stops its
-        partition. That holds here only for groups that use neither workers nor delays.
+        partition. Barnabas does the same only for groups that use neither workers nor delays. For
+        other groups it counts the records that are really locked.
         """
         settings = self.settings
         if self.has_workers or settings.delay_ms:
@@ -227,7 +284,7 @@ class SharePartition:
         return 0 if free <= 0 else free + overshoot
 
     def _free_runs(self) -> int:
-        """Each locked record may end in a run of its own."""
+        """How many more runs fit under `max_runs`, if each locked record ends up as a separate run."""
         return self.settings.max_runs - len(self.runs) - self.locks
 
     def _redelivery_capacity(self, run: Run) -> int:
@@ -244,10 +301,11 @@ class SharePartition:
         strict: bool = False,
         worker: bool = False,
     ) -> list[Acquired]:
-        """Lock available records of `batches`, which were read at `next_offset`.
+        """Lock the available records of `batches` for a member, and return their ranges.
 
-        Unless `strict`, a batch is taken whole even if that exceeds `max_records`. Offsets without
-        a deliverable batch are archived.
+        The batches were read from the log at `read_from`, which `next_offset` returned. Unless
+        `strict` is set, a batch is acquired completely even if that exceeds `max_records`. Offsets
+        that have no deliverable batch are archived.
         """
         taken: list[Acquired] = []
         left, at, trial = max_records, read_from, None
@@ -300,10 +358,14 @@ class SharePartition:
             taken.append(Acquired(run.first, run.last, run.deliveries))
 
     def _own_delivery(self, run: Run, wanted: int, *, worker: bool) -> int:
-        """How many records of an available run get a delivery of their own; 0 if it needs none."""
+        """How many records of an available run to deliver by themselves, without any other records.
+
+        Returns 0 if the run can be delivered together with others.
+        """
         if worker:
             return int(runs_alone(run))
-        # Halve the portion with each failure, so that a poison record ends up alone.
+        # Halve the number of records with each further failure, so that a poison record is finally
+        # delivered by itself.
         limit = self.settings.delivery_limit
         halvings = run.attempts - _suspect_from(limit) + 1
         if halvings <= 0:
@@ -311,6 +373,7 @@ class SharePartition:
         return 1 if run.attempts >= limit - 1 else max(1, wanted >> halvings)
 
     def _is_ready(self, run: Run) -> bool:
+        """Whether a run can be acquired: it is available, not delayed, and its state is stored."""
         return run.state == AVAILABLE and run.write <= self.saved and not run.until_ms
 
     def _end_delays(self, now: Now) -> None:
@@ -334,9 +397,10 @@ class SharePartition:
     # -- acknowledging ---------------------------------------------------------------------------
 
     def acknowledge(self, member_id: str, verdicts: Sequence[Acknowledgement], now: Now) -> None:
-        """Apply all verdicts, or none and raise `KafkaError`. Call `expire` first.
+        """Apply all of a member's acknowledgements, or apply none and raise `KafkaError`.
 
-        As in Kafka, verdicts on offsets below the start are ignored: those records are finished.
+        Call `expire` first. As in Kafka, acknowledgements of offsets below `start` are ignored,
+        because those records are finished.
         """
         for each in verdicts:
             self._check(member_id, each)
@@ -355,14 +419,17 @@ class SharePartition:
         elif verdict in (RENEW, ALONE):
             self.runs.move(run, ACQUIRED, now.monotonic + self.settings.lock_ms)
             run.liable |= verdict == ALONE
-        elif verdict == UNSEEN:  # an acquisition is not stored, so nothing is written
+        elif verdict == UNSEEN:
+            # The acquisition was never stored, so undoing it needs no write.
             self.runs.move(run, AVAILABLE)
             run.owner, run.liable = "", False
             run.deliveries -= 1
         elif verdict == REJECT:
             self._give_up(run, "rejected", now, error)
         elif verdict == POSTPONED:
-            if runs_alone(run) and not run.liable:  # its worker could not run it alone
+            # The worker could not run the record alone. Undo this delivery, and keep the count of
+            # crashes.
+            if runs_alone(run) and not run.liable:
                 run.deliveries -= 1
             else:
                 _excuse(run)
@@ -395,7 +462,11 @@ class SharePartition:
             raise KafkaError(ErrorCode.INVALID_RECORD_STATE, text)
 
     def release_member(self, member_id: str, now: Now, *, failed: bool) -> None:
-        """Release all that a member holds. Only records that `failed` are delayed."""
+        """Release all records that a member holds, as lost deliveries.
+
+        `failed` means that the member did not close its session itself. Only then is the redelivery
+        delayed.
+        """
         for run in [run for run in self.runs.acquired if run.owner == member_id]:
             self._lose(run, now, delayed=failed)
         self._tidy()
@@ -411,7 +482,9 @@ class SharePartition:
         return count
 
     def next_deadline(self, now: Now) -> int | None:
-        """When the next lock expires or the next delay ends."""
+        """The monotonic time at which the next lock expires or the next delay ends, if there is
+        one.
+        """
         self._end_delays(now)
         return min((r.until_ms for r in self.runs.acquired + self.runs.delayed[:1]), default=None)
 
@@ -421,8 +494,11 @@ class SharePartition:
         return bool(self.runs.acquired)
 
     def _lose(self, run: Run, now: Now, *, delayed: bool) -> None:
-        """A delivery ends without a verdict. A record that does this alone has also caused its
-        earlier crashes."""
+        """End a delivery that was never acknowledged, because its lock expired or its session
+        ended.
+
+        If a record crashes a worker while it runs alone, its earlier crashes count as attempts too.
+        """
         attempts, self._cleared = run.attempts + run.crashes, 0
         if not run.liable:
             _excuse(run)
@@ -434,7 +510,10 @@ class SharePartition:
         self._release(run, self.settings.delay_after(attempts) if delayed else 0, now)
 
     def _postpone(self, run: Run, delay_ms: int, now: Now, jitter_ms: int = 0) -> None:
-        """Release with a worker's delay, which is never shortened."""
+        """Release a run with a delay that a worker requested.
+
+        The delay may be lengthened by jitter or by rounding, but is never shortened.
+        """
         bits = (delay_ms + delay_ms // 4).bit_length()
         if len(self.runs.delayed) > EXACT_DELAYS:
             delay_ms += -(now.wall + delay_ms) % (1 << max(0, bits - 5))
@@ -448,7 +527,11 @@ class SharePartition:
         self._store(run)
 
     def _give_up(self, run: Run, cause: str, now: Now, error: bytes) -> None:
-        """The only way in which a delivered record ends without being accepted."""
+        """Stop delivering a run that was not accepted, and record the cause for the operator.
+
+        The run then waits for its dead letters, or is archived if the group has no dead-letter
+        topic. Every rejected or exhausted record passes through here.
+        """
         has_letter = bool(self.settings.dead_letter_topic)
         self._note(GivenUp(now.wall, run.first, run.last, cause, has_letter))
         if has_letter:
@@ -471,7 +554,7 @@ class SharePartition:
     # -- dead letters ----------------------------------------------------------------------------
 
     def archiving(self) -> list[Acquired]:
-        """The records whose dead letters may be written."""
+        """The records that wait for a dead letter, and whose ARCHIVING state is already stored."""
         return [
             Acquired(run.first, run.last, run.deliveries)
             for run in self.runs.archiving
@@ -479,7 +562,7 @@ class SharePartition:
         ]
 
     def archive(self, first: int, last: int) -> None:
-        """The dead letters of these records are stored."""
+        """Finish the records from `first` to `last`, after their dead letters have been written."""
         for run in self.runs.isolate(max(first, self.start), last):
             if run.state == ARCHIVING:
                 self._finish(run, ARCHIVED)
@@ -493,7 +576,10 @@ class SharePartition:
         return self._next_write if self._dirty else self._next_write - 1
 
     def take_changes(self) -> Changes | None:
-        """The next write, if anything has changed. Set `saved` to its number once it succeeds."""
+        """Take the unsaved changes as the next write, or return None if there are none.
+
+        The caller sets `saved` to the write's number once it has succeeded.
+        """
         if not self._dirty:
             return None
         complete = min(MAX_INT32, sum(self.runs.offsets[state] for state in FINISHED))
@@ -504,14 +590,15 @@ class SharePartition:
         return changes
 
     def _store(self, run: Run) -> None:
-        """Add a run that nobody holds any more to the next write."""
+        """Clear a run's owner, and add its state to the next write."""
         run.owner, run.liable, run.write = "", False, self._next_write
         error = run.error[:STORED_ERROR_BYTES] if len(self.runs.archiving) <= STORED_ERRORS else b""
         counts = run.deliveries, run.due_ms, run.excused, run.crashes, run.delay_bits
         self._unsaved.append(StateRange(run.first, run.last, run.state, *counts, error))
         self._dirty = True
         if len(self._unsaved) > 4 * (self.settings.max_locks + BATCH_OVERSHOOT):
-            self._unsaved = merge(self._unsaved, self.start)  # the coordinator is unreachable
+            # Changes pile up while the coordinator is unreachable, so compact them.
+            self._unsaved = merge(self._unsaved, self.start)
 
     def _tidy(self) -> None:
         for run in self.runs.tidy():
@@ -528,7 +615,7 @@ def runs_alone(run: Run) -> bool:
 
 
 def _excuse(run: Run) -> None:
-    """The current delivery does not count."""
+    """Exclude the run's current delivery from its attempts."""
     if run.deliveries > MAX_DELIVERIES:
         run.deliveries -= 1
     else:
@@ -536,11 +623,12 @@ def _excuse(run: Run) -> None:
 
 
 def _suspect_from(delivery_limit: int) -> int:
+    """The attempt count from which an ordinary client gets a run's records in smaller portions."""
     return max(2, (delivery_limit + 1) // 2)
 
 
 def _with_holes(read_from: int, batches: Iterable[BatchOffsets]) -> Iterator[BatchOffsets]:
-    """The batches, and the holes that compaction left before them as undeliverable ones."""
+    """Yield the batches, and an undeliverable range for each gap that compaction left before one."""
     for batch in batches:
         if batch.first > read_from:
             yield BatchOffsets(read_from, batch.first - 1, deliverable=False)

@@ -1,4 +1,4 @@
-"""Reads whole batches of a partition, from disk or tiered storage, for delivery or dead letters."""
+"""Reads a partition's batches from disk or tiered storage, for delivery or for dead letters."""
 
 from __future__ import annotations
 
@@ -22,14 +22,16 @@ if TYPE_CHECKING:
 
 
 class Slice(NamedTuple):
-    """Bytes of a log, and the position and header of each whole batch in them."""
+    """The result of one read: the bytes, and the position and header of each complete batch in
+    them.
+    """
 
     data: bytes
     batches: list[tuple[int, BatchHeader]]
     aborted: list[AbortedTxn]
 
     def is_deliverable(self, header: BatchHeader) -> bool:
-        """Whether a batch has records for applications."""
+        """Whether a batch has records for applications: it is not a marker, empty or aborted."""
         if header.is_control or not header.records_count:
             return False
         return not header.is_transactional or not any(
@@ -57,10 +59,10 @@ class LogReader:
     async def read(
         self, offset: int, upper: int, max_bytes: int, *, at_least_one: bool, aborted: bool = False
     ) -> Slice:
-        """See `log.read.read`. It waits only if a page is cold. Raises `KafkaError`.
+        """Read batches from `offset` up to `upper`, like `log.read.read`. Raises `KafkaError`.
 
-        Records in tiered storage are missing until they are loaded, which notifies the partition's
-        watchers.
+        This waits only if the data is not in the page cache. For records in tiered storage the
+        result is empty until they have been downloaded. The partition's watchers are notified then.
         """
         log = self._hosted.log
         with self.reporting(offset):
@@ -80,7 +82,8 @@ class LogReader:
     async def offset_at(self, timestamp: int) -> int | None:
         """The first offset with this timestamp or a later one. Raises `KafkaError`."""
         log = self._hosted.log
-        # Local first: a segment that leaves the disk meanwhile is then among the remote ones.
+        # Search the local log first. If a segment is deleted from the disk meanwhile, the remote
+        # search that follows still covers it.
         with self.reporting(log.log_start_offset):
             found = await run_search(log, self._executor, lambda: by_timestamp(log, timestamp))
         if log.earliest_offset < log.log_start_offset:
@@ -95,7 +98,7 @@ class LogReader:
 
     @contextmanager
     def reporting(self, offset: int) -> Iterator[None]:
-        """Turn a failure to read at `offset` into a `KafkaError`."""
+        """Report a failure to read at `offset` to the broker, and raise it as a `KafkaError`."""
         try:
             yield
         except (LogDamaged, CorruptRecord) as failure:

@@ -1,6 +1,10 @@
-"""`Runs`: the state of a share partition's offsets, as runs of equal ones. Pure.
+"""`Runs`: the state of a share partition's offsets, stored as ranges. Pure.
 
-Thousands of records can be delayed while others flow past them, so no operation visits all runs.
+A *run* is a range of consecutive offsets that have the same state. Runs are split when part of one
+changes, and equal neighbours are joined again. `partition.py` describes the states.
+
+Thousands of records can be delayed while later records are delivered, so no operation visits all
+runs.
 """
 
 from __future__ import annotations
@@ -20,12 +24,17 @@ from barnabas.server.coordinators.share.ranges import (
 )
 
 DETAILED_RUNS: Final = 64
-"""With more runs, finished neighbours are joined even if they finished in different ways."""
+"""With more runs than this, finished neighbours are joined even if their states or counts differ.
+"""
 
 
 @dataclass(slots=True)
 class Run:
-    """Consecutive offsets in the same state. It begins with the fields of `StateRange`."""
+    """Consecutive offsets in the same state, from `first` to `last` inclusive.
+
+    The fields up to `error` are those of `StateRange`, in the same order, and are described there.
+    The others exist only in memory.
+    """
 
     first: int
     last: int
@@ -38,20 +47,21 @@ class Run:
     error: bytes = b""
     owner: str = ""
     liable: bool = False
-    """Whether the loss of its owner or its lock counts against it."""
+    """Whether losing the current delivery, with its owner or its lock, counts as an attempt."""
     until_ms: int = 0
-    """Monotonic: when an acquired run's lock expires, or an available run's delay ends."""
+    """The monotonic time at which an acquired run's lock expires or an available run's delay ends.
+    """
     write: int = 0
-    """The number of the write that stores its state."""
+    """The number of the write to the share coordinator that stores this run's state."""
 
     @property
     def size(self) -> int:
-        """How many offsets it has."""
+        """The number of offsets in the run."""
         return self.last - self.first + 1
 
     @property
     def attempts(self) -> int:
-        """The deliveries that count towards the limit, including a current one."""
+        """How many deliveries count towards the delivery limit, including one that is in progress."""
         return self.deliveries - self.excused
 
 
@@ -63,10 +73,15 @@ _STATE: Final = attrgetter(*Run.__match_args__[2:-2])
 
 
 class Runs:
-    """Invariant: the runs cover the offsets from `start` to `end` without holes, and each unfinished
-    one is in `ready`, `delayed`, `acquired` or `archiving`. After `tidy` the first is not finished.
+    """All runs of a share partition in offset order, with an index for each unfinished state.
 
-    Change a run's state, `until_ms` or `error` only through `move`.
+    Invariants:
+
+    - The runs cover the offsets from `start` to `end` without holes.
+    - Each unfinished run is in exactly one of `ready`, `delayed`, `acquired` and `archiving`.
+    - After `tidy`, the first run is unfinished.
+
+    Change a run's state, `until_ms` or `error` only through `move`, which updates the indexes.
     """
 
     def __init__(self, start: int) -> None:
@@ -74,7 +89,9 @@ class Runs:
         self._all: list[Run] = []
         self.ready: list[Run] = []
         self.delayed: list[Run] = []
-        """In the order of their times. The other lists are in the order of their offsets."""
+        """The available runs that wait for a delay, sorted by its end. The other lists sort by
+        offset.
+        """
         self.acquired: list[Run] = []
         self.archiving: list[Run] = []
         self._by_state = {AVAILABLE: self.ready, ACQUIRED: self.acquired, ARCHIVING: self.archiving}
@@ -82,7 +99,9 @@ class Runs:
         """How many offsets are in each state."""
         self.error_bytes = 0
         self._seams: set[int] = set()
-        """Offsets at which a run may now equal the one before it."""
+        """The run boundaries that have changed since the last `tidy`, where two runs may be
+        joinable.
+        """
 
     def __len__(self) -> int:
         return len(self._all)
@@ -91,7 +110,7 @@ class Runs:
         return iter(self._all)
 
     def overlapping(self, first: int, last: int) -> list[Run]:
-        """The runs that have any of these offsets."""
+        """The runs that contain any offset from `first` to `last`."""
         begin = bisect_left(self._all, first, key=_LAST)
         return self._all[begin : bisect_left(self._all, last + 1, begin, key=_FIRST)]
 
@@ -104,14 +123,16 @@ class Runs:
             self._seams.add(run.first)
 
     def move(self, run: Run, state: int, until_ms: int = 0, error: bytes = b"") -> None:
-        """Give a run another state."""
+        """Change a run's state, deadline and error, and update the indexes."""
         self._unindex(run)
         run.state, run.until_ms, run.error = state, until_ms, error
         self._index(run)
         self._seams.update((run.first, run.last + 1))
 
     def split(self, offset: int) -> int:
-        """Make a run begin at `offset`. Returns its index."""
+        """Split the run that contains `offset`, so that a run begins there. Returns that run's
+        index.
+        """
         at = bisect_left(self._all, offset, key=_LAST)
         if at < len(self._all) and (run := self._all[at]).first < offset:
             rest = Run(*_FIELDS(run))
@@ -124,7 +145,10 @@ class Runs:
         return at
 
     def isolate(self, first: int, last: int) -> list[Run]:
-        """The runs that hold exactly these offsets. Those from `end` on are added."""
+        """Split runs at both ends of a range, and return the runs that cover exactly that range.
+
+        Offsets from `end` on are first added as an available run.
+        """
         if first > last:
             return []
         if last >= self.end:
@@ -133,10 +157,10 @@ class Runs:
         return self._all[begin : self.split(last + 1)]
 
     def tidy(self) -> list[Run]:
-        """Move the start past finished runs, and join equal neighbours.
+        """Move `start` past finished runs, and join equal neighbours.
 
-        Returns the finished runs that have absorbed different ones. Storing them joins the
-        coordinator's ranges too.
+        Returns the finished runs that were joined although they differed (see `DETAILED_RUNS`). The
+        caller stores them, so that the share coordinator joins its ranges too.
         """
         runs, done = self._all, 0
         while done < len(runs) and runs[done].state in FINISHED:

@@ -22,7 +22,11 @@ if TYPE_CHECKING:
 
 
 class ShareService:
-    """`sessions` serves the partitions that this node leads, `offsets` the groups it coordinates."""
+    """A node's share group services.
+
+    `sessions` serves the partitions that this node leads. `offsets` manages the share partitions of
+    the groups that it coordinates.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,31 @@
-"""Share sessions, and the share partitions that they keep loaded on this broker."""
+"""Share sessions, and the share partitions that they keep loaded on this broker.
+
+A *share session* is one member's context on one broker: the partitions that it fetches from, and an
+epoch that orders its requests. Sessions exist only in memory, and are identified by group id and
+member id.
+
+| event                            | call     | effect
+| -------------------------------- | -------- | -------------------------------------------------
+| ShareFetch with epoch 0, `OPEN`  | `open`   | a new session, which expects epoch 1
+| a request with the next epoch    | `resume` | the expected epoch rises by one
+| a request with epoch -1, `CLOSE` | `close`  | the member's records are released without a delay
+| the connection is lost           | `close`  | they are released with the group's delay, if any
+
+A request with any other epoch gets INVALID_SHARE_SESSION_EPOCH, and one without a session gets
+SHARE_SESSION_NOT_FOUND. The client must then open a new session.
+
+Locks belong to the member, not to the session. So a member that replaces its session with a new one
+keeps its locks, and it can still acknowledge records of a partition that it has removed from its
+session. A session is tied to the connection that opened it, so that the records of a dead client
+are released without waiting for their locks to expire.
+
+A partition is first only named in a session (`add`). The first fetch from it then calls `bind`,
+which attaches the session to the group's `ShareLeader` for that partition, and creates the leader
+if necessary. All sessions of a group share that leader. It removes itself from `leaders` when it
+closes (`leader.py`).
+
+Two limits bound the memory: `group.share.max.share.sessions`, and `SESSION_PARTITIONS`.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +55,17 @@ if TYPE_CHECKING:
 OPEN: Final = 0
 CLOSE: Final = -1
 SESSION_PARTITIONS: Final = 100_000
-"""Partitions of all share sessions together. Each may keep a share partition of 2 kB loaded."""
+"""The most partitions in all share sessions together. Each may keep 2 kB of state in memory."""
 ID_BYTES: Final = 255
-"""The longest member id. Clients use a UUID, and each run of locked records refers to it."""
+"""The longest member id that is accepted. Locked records refer to it, and clients use a UUID."""
 
 
 class ShareSession:
-    """One member's partitions on this broker. A partition without a leader is not loaded yet."""
+    """One member's share session on this broker.
+
+    `partitions` maps each partition of the session to its `ShareLeader`, or to None until it is
+    bound.
+    """
 
     __slots__ = ("closed", "connection", "epoch", "group_id", "member_id", "partitions", "turn")
 
@@ -46,12 +77,12 @@ class ShareSession:
         """The epoch that the next request must have."""
         self.partitions: dict[TopicIdPartition, ShareLeader | None] = {}
         self.turn = 0
-        """Counts fetches, so that each begins with another partition."""
+        """Counts fetches, to rotate the partition with which a fetch begins."""
         self.closed = False
 
 
 class ShareSessions:
-    """All sessions of a node. A session ends with its connection, which releases its records."""
+    """All share sessions of a node, and the `ShareLeader`s that they use."""
 
     def __init__(
         self,
@@ -67,7 +98,7 @@ class ShareSessions:
         )
         self.sessions: dict[tuple[str, str], ShareSession] = {}
         self.leaders: dict[str, dict[TopicIdPartition, ShareLeader]] = {}
-        """By group id."""
+        """The loaded share partitions, by group id and then by partition."""
         self._by_connection: dict[Connection, dict[ShareSession, None]] = {}
         self._partitions = 0
         self._settings: dict[str, tuple[BrokerConfig, Mapping[str, str], DeliverySettings]] = {}
@@ -84,12 +115,16 @@ class ShareSessions:
         return known[2]
 
     def given_up_within(self, age_ms: int) -> dict[GivenUpIn, int]:
-        """The offset that each share partition last gave up, unless that is longer ago."""
+        """The offset that each share partition last gave up, if it did so in the last `age_ms`."""
         since_ms = self._node.clock.monotonic_ms() - age_ms
         return {name: at for name, (at, at_ms) in self.counters.latest.items() if at_ms >= since_ms}
 
     def open(self, group_id: str, member_id: str, connection: Connection) -> ShareSession:
-        """Start a session. A member that had one keeps its locks. Raises `KafkaError`."""
+        """Start a session. Raises `KafkaError`.
+
+        If the member already has a session, the new one replaces it, and the member keeps its
+        locks.
+        """
         old = self.sessions.get((group_id, member_id))
         if old is not None:
             self._remove(old)
@@ -107,7 +142,10 @@ class ShareSessions:
         return session
 
     def resume(self, group_id: str, member_id: str, epoch: int) -> ShareSession:
-        """The session that a request with this epoch continues or closes. Raises `KafkaError`."""
+        """Find the member's session, and check and advance its epoch. Raises `KafkaError`.
+
+        The epoch `CLOSE` is always accepted.
+        """
         session = self.sessions.get((group_id, member_id))
         if session is None:
             raise KafkaError(ErrorCode.SHARE_SESSION_NOT_FOUND)
@@ -118,7 +156,11 @@ class ShareSessions:
         return session
 
     def add(self, session: ShareSession, name: TopicIdPartition) -> None:
-        """Add a partition to a session. At the limit, closes the session and raises `KafkaError`."""
+        """Add a partition to a session.
+
+        If the node has reached `SESSION_PARTITIONS`, this closes the session and raises
+        `KafkaError`.
+        """
         if name not in session.partitions and not session.closed:
             if self._partitions >= SESSION_PARTITIONS:
                 self.close(session, failed=False)
@@ -136,7 +178,10 @@ class ShareSessions:
                 leader.detach()
 
     def bind(self, session: ShareSession, hosted: HostedPartition) -> ShareLeader:
-        """Have a session's partition, which this node leads, served; load it if needed."""
+        """Attach a session to the group's `ShareLeader` for a partition that this node leads.
+
+        The leader is created if the group has none yet.
+        """
         if self._stopped:
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         name = (hosted.topic_id, hosted.index)
@@ -148,14 +193,17 @@ class ShareSessions:
         return leader
 
     def close(self, session: ShareSession, *, failed: bool) -> None:
-        """End a session and release its records. `failed`: the member did not close it itself."""
+        """End a session, and release the records that its member holds.
+
+        `failed` means that the connection was lost. The group's redelivery delay applies only then.
+        """
         if not session.closed:
             for leader in list(self.leaders.get(session.group_id, {}).values()):
                 leader.release(session.member_id, failed=failed)
             self._remove(session)
 
     def stop(self) -> None:
-        """The node stops. The next leader delivers the held records again."""
+        """Close all share partitions at shutdown. Their next leaders redeliver the locked records."""
         self._stopped = True
         for leader in [each for group in self.leaders.values() for each in group.values()]:
             leader.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)

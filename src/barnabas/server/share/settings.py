@@ -14,7 +14,8 @@ from barnabas.wire.share_tags import BACK_OFF_MS, BACK_OFF_MULTIPLIER
 if TYPE_CHECKING:
     from barnabas.server.config.broker import BrokerConfig
 
-#: A group's config -> the node's default, and its limits.
+#: The group configs that the broker limits. Each maps to the broker configs for its default, its
+#: minimum and its maximum.
 _BOUNDED: Final = {
     "share.record.lock.duration.ms": (
         "group.share.record.lock.duration.ms",
@@ -35,7 +36,7 @@ _BOUNDED: Final = {
 
 
 class DeliverySettings(NamedTuple):
-    """One group's settings; times in ms."""
+    """The delivery settings of one share group. Times are in ms."""
 
     lock_ms: int = 30_000
     delivery_limit: int = 5
@@ -51,21 +52,27 @@ class DeliverySettings(NamedTuple):
     """Whether dead letters have the record's key and value."""
     copy_headers: bool = False
     back_off_ms: int = BACK_OFF_MS
-    """The first delay for a worker that asks for a backoff, if the group sets none."""
+    """The first delay after a worker's `FAILED` release, if the group configures no delay."""
     back_off_multiplier: float = BACK_OFF_MULTIPLIER
     max_runs: int = 16_000
-    """No new record is delivered while the state has this many runs and locks. That bounds the memory,
-    and keeps a snapshot of the state below 1 MiB."""
+    """No new record is delivered while a share partition's runs and locked records add up to this.
+
+    A run is a range of offsets in the same state (`runs.py`). The limit bounds the memory, and
+    keeps a snapshot of the state below 1 MiB.
+    """
     dead_letter_topics: Mapping[str, str] = MappingProxyType({})
-    """By the topic of the records, where it is not `dead_letter_topic`."""
+    """Overrides of `dead_letter_topic`, by the name of the topic that the records come from."""
 
     def for_topic(self, topic: str) -> DeliverySettings:
-        """These settings, with the dead letter topic of `topic`."""
+        """A copy of these settings in which `dead_letter_topic` is the one for records of `topic`."""
         own_topic = self.dead_letter_topics.get(topic)
         return self._replace(dead_letter_topic=own_topic) if own_topic else self
 
     def delay_after(self, attempts: int, *, back_off: bool = False) -> int:
-        """How long a record waits after its attempt of this number has failed."""
+        """How long to delay a record's redelivery after it has failed `attempts` times.
+
+        With `back_off`, `back_off_ms` applies if the group configures no delay.
+        """
         steps = min(attempts - 1, 64)
         if back_off and not self.delay_ms:
             return int(min(self.max_delay_ms, self.back_off_ms * self.back_off_multiplier**steps))
@@ -73,17 +80,19 @@ class DeliverySettings(NamedTuple):
 
     @property
     def longest_delay_ms(self) -> int:
-        """The longest of the group's own delays. The first one is never cut short."""
+        """The longest delay that the group's configs allow. It is at least `delay_ms`."""
         return max(self.delay_ms, self.max_delay_ms) if self.delay_ms else 0
 
 
 def delivery_settings(config: BrokerConfig, overrides: Mapping[str, str]) -> DeliverySettings:
-    """The settings of a group with these configs of its own, kept within the node's limits."""
+    """Build a group's settings from its config `overrides`, clamped to the broker's limits."""
 
     def value(name: str) -> Value:
         key = definitions.GROUP.get(name) or own.GROUP[name]
         if name in overrides:
-            with suppress(ConfigError):  # stored by another release: it counts as not set
+            # A value that this release cannot parse was stored by another release, and counts as
+            # not set.
+            with suppress(ConfigError):
                 return read(key, overrides[name])
         return default(key)
 

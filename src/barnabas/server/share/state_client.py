@@ -1,7 +1,8 @@
-"""`StateClient`: requests to the share coordinator of a share partition, here or on another broker.
+"""`StateClient`: sends requests to share coordinators, on this broker or on another.
 
-A broker answers the requests of a connection one by one. So there is one request in flight for each
-broker, API and group, and whatever comes up meanwhile shares the next one.
+A broker handles the requests of a connection one at a time. So this client keeps only one request
+in flight for each broker, API and group. Calls that arrive meanwhile are combined into the next
+request.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.wire.message import Message
 
-#: UNKNOWN_TOPIC_OR_PARTITION is among them because the coordinator's metadata may lag.
+#: The errors that are retried. UNKNOWN_TOPIC_OR_PARTITION is one of them because the coordinator's
+#: metadata may lag.
 TRANSIENT: Final = frozenset(
     {
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -40,7 +42,10 @@ PATIENCE_MS: Final = 5_000
 REQUEST_TIMEOUT_MS: Final = 10_000
 PARTITIONS_PER_REQUEST: Final = 100
 CONNECTIONS: Final = 4
-"""To each broker. Groups are spread over them, so that they seldom wait for each other's syncs."""
+"""The number of connections to each broker.
+
+Groups are spread over them, so that one group seldom waits for the sync of another.
+"""
 
 
 class _Route(NamedTuple):
@@ -72,7 +77,11 @@ class StateClient:
         self._queues: dict[_Route, list[_Call]] = {}
 
     async def call(self, api: StateApi[R], key: ShareKey, part: Message) -> R:
-        """The result for one partition. Its error is still `TRANSIENT` only after `PATIENCE_MS`."""
+        """Send `part` to the coordinator of the share partition `key`, and return its result.
+
+        `TRANSIENT` errors are retried for `PATIENCE_MS`. After that the result with the error is
+        returned.
+        """
         node, attempt = self._node, 0
         deadline_ms = node.clock.monotonic_ms() + PATIENCE_MS
         while True:
@@ -113,7 +122,9 @@ class StateClient:
                     results = await self._request(route, calls)
                 except (ClientError, KafkaError):
                     results = {}
-                    calls += queue  # their coordinator may have moved by now
+                    # Fail the queued calls too, so that they look up their coordinator again. It
+                    # may have moved.
+                    calls += queue
                     queue.clear()
                 for key, _, future in calls:
                     missing = route.api.result(

@@ -1,10 +1,17 @@
 """`Cleanup`: the only code that deletes published objects.
 
-A leader deletes a segment for one of three reasons: it is below a log start that every in-sync replica
-has on disk; it is incomplete or damaged, and another copy was just read back; or no replica has it in
-its log, and it has expired. A leader that was deposed without knowing it gets no such confirmation
-from its followers, and finds its successor's marker in the store. Nothing is deleted while a copy of
-the cluster may use the same objects (`Presence`).
+A partition's leader deletes a remote segment in three cases:
+
+- The segment is below a log start that every in-sync replica has on disk.
+- It is incomplete or damaged, and another copy of its records has just been read back.
+- It is in no replica's log, because an unclean election cut it off, and it has expired.
+
+All segments are deleted if the topic is deleted, or if tiering is turned off with
+`remote.log.delete.on.disable`.
+
+A leader that has been replaced without knowing it must not delete. Two things stop it: its
+followers no longer confirm a new log start, and it finds its successor's leader marker in the
+store. Nothing is deleted while a copy of the cluster may use the same objects (`Presence`).
 """
 
 from __future__ import annotations
@@ -26,13 +33,14 @@ from barnabas.server.tiers.remote_log import RemoteLog
 from barnabas.wire import uuids
 
 DELETED_AT_ONCE: Final = 100
-#: A deleted topic's folder is checked for this long: a broker that is cut off may still upload.
+#: How long a deleted topic's folder is still checked after it has become empty. A broker that is
+#: cut off from the cluster may still upload to it.
 LATE_UPLOADS_MS: Final = 3_600_000
 MAX_MARKER_BYTES: Final = 4096
 
 
 def confirmed_start(remote: RemoteLog) -> int:
-    """The log start that any cleanly elected leader will have."""
+    """The log start that all in-sync replicas have, and so any cleanly elected leader will have."""
     replica = remote.hosted.replica
     in_sync = {*replica.isr, *(replica.proposed_isr or ())}
     reported = [each.log_start_offset for each in replica.followers.values() if each.id in in_sync]
@@ -40,8 +48,11 @@ def confirmed_start(remote: RemoteLog) -> int:
 
 
 class Cleanup:
-    """`leads` says whether a replica is the leader beyond doubt, and `alone` whether no other
-    cluster uses the objects. Methods raise as the `Copier`'s."""
+    """Deletes remote segments that are no longer needed, and the objects of deleted topics.
+
+    `leads` says whether a replica is certainly its partition's leader. `alone` says whether no
+    other cluster uses the objects. Methods raise `OSError`, `DamagedObject` and `KafkaError`.
+    """
 
     def __init__(
         self,
@@ -58,14 +69,16 @@ class Cleanup:
         self._copier = copier
         self._leads = leads
         self._alone = alone
-        #: The existing topics that may have objects.
+        #: The ids of the existing topics that have a topic marker in the store, and so may have
+        #: objects.
         self.marked: set[bytes] = set()
         self._emptied_ms: dict[bytes, int] = {}
-        #: By id, the names of topics that have objects, and neither exist nor are known to be deleted.
+        #: The topics that have objects in the store, but neither exist nor are known to be deleted.
+        #: Maps the topic id to the name.
         self.unknown: dict[bytes, str] = {}
 
     async def clean(self, remote: RemoteLog) -> bool:
-        """Delete some of a partition's segments that are of no use; true if there may be more."""
+        """Delete some of a partition's unneeded remote segments. Returns True if there may be more."""
         epoch, start = remote.hosted.replica.leader_epoch, confirmed_start(remote)
         if not (self._leads(remote) and self._alone()):
             return False
@@ -98,7 +111,10 @@ class Cleanup:
             await self._delete(remote, segment)
 
     async def sweep(self) -> None:
-        """Delete the objects of topics whose deletion is recorded. Every broker does."""
+        """Delete the objects of topics whose deletion the metadata records. Every broker runs this.
+
+        It also updates `marked` and `unknown`.
+        """
         node, store = self._node, self._store
         folder = layout.markers_folder(node.cluster_id)
         found = set()
@@ -139,13 +155,18 @@ class Cleanup:
         return current and self._alone() and remote.listing.leader_epoch <= epoch
 
     async def _useless(self, remote: RemoteLog) -> list[layout.RemoteSegment]:
-        """Failed uploads that were made good, and expired segments that an election has cut off."""
+        """Find the remote segments above the log start that can be deleted.
+
+        These are incomplete or damaged segments whose records have a verified copy. They also
+        include segments that an unclean election has cut off, if they are expired or incomplete.
+        """
         log, replica, ranges = remote.log, remote.hosted.replica, remote.ranges()
         now_ms, found = self._node.checked_clock.deletion_ms(), []
         deletes = "delete" in log.config.cleanup_policy
         for each in list(remote.listing.segments.values()):
             valid = layout.valid_offsets(each, ranges)
-            # A replica outside the ISR may have it in its log, and may win an unclean election.
+            # Keep a segment with records that this log lacks while any replica is outside the ISR.
+            # That replica may have the records, and may win an unclean election.
             disputed = (not valid or valid.stop < each.end) and set(replica.replicas) - {
                 *replica.isr
             }
@@ -161,7 +182,7 @@ class Cleanup:
         return found
 
     async def _delete(self, remote: RemoteLog, segment: layout.RemoteSegment) -> None:
-        remote.distrust(segment)  # a request that fails may still take effect
+        remote.distrust(segment)  # even a delete that fails may have taken effect
         remote.counts["remotedeleterequests"] += 1
         await self._delete_keys(segment.keys)
         remote.remove(segment)

@@ -1,7 +1,7 @@
 """`Copier`: uploads closed segments, and reads copies back before local segments are deleted.
 
-Within a cluster, uploads need no fencing: each attempt has keys of its own, and holds only
-committed records.
+Within a cluster, uploads need no fencing. Each attempt writes to unique keys and holds only
+committed records, so an upload by a former leader can overwrite nothing.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from barnabas.server.tiers.upload import LocalDamage, Upload
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import generation
 
-#: Samples of a throttle, and the milliseconds of each.
+#: The window of a throttle: the number of samples, and the milliseconds of each.
 RATE_WINDOW: Final = (11, 1_000)
 OTHER_RECORDS: Final = (
     "%s has other records at offset %d than the disk. Either the disk is damaged, or a copy of this "
@@ -42,7 +42,10 @@ ON_KAFKA: Final = "its replica on broker %d could not read the store, because th
 
 
 def _local_headers(disk: Disk, paths: list[str], offsets: range) -> Generator[BatchHeader]:
-    """The headers of batches that overlap `offsets`, as far as the files can be read. Blocks."""
+    """Yield the headers of the local batches that overlap `offsets`. Blocks.
+
+    A missing file is skipped, and a damaged file is read up to the damage.
+    """
     for path in paths:
         with suppress(FileNotFoundError, LogDamaged), closing(disk.open(path)) as file:
             for _, header in headers(file, 0, file.size()):
@@ -51,8 +54,12 @@ def _local_headers(disk: Disk, paths: list[str], offsets: range) -> Generator[Ba
 
 
 class Copier:
-    """Its methods raise `OSError`, `DamagedObject` and `KafkaError`. `suspect` reports local damage,
-    and `may_upload` says that no other cluster uploads to the same folder."""
+    """Uploads a partition's closed segments, and verifies their copies.
+
+    `suspect` is called to report possible damage at an offset of a local log. `may_upload` says
+    whether no other cluster uploads to the same folder. Methods raise `OSError`, `DamagedObject`
+    and `KafkaError`.
+    """
 
     def __init__(
         self,
@@ -72,7 +79,10 @@ class Copier:
         self._throttle = Throttle(*RATE_WINDOW)
 
     async def claim(self, remote: RemoteLog) -> None:
-        """A new leader notes its epoch in the store, which stops its predecessors' deletions."""
+        """On a new leader, write a marker with its leader epoch to the store.
+
+        Earlier leaders stop deleting objects when they see the marker.
+        """
         epoch = remote.hosted.replica.leader_epoch
         if remote.hosted.error() or remote.claimed_epoch == epoch:
             return
@@ -82,7 +92,7 @@ class Copier:
         remote.claimed_epoch, remote.relist_ms = epoch, 0
 
     async def copy(self, remote: RemoteLog) -> bool:
-        """Upload the next segment; false if there is none, or it has to wait."""
+        """Upload the next segment. Returns False if there is none, or if the upload has to wait."""
         node, log, store = self._node, remote.log, self._store
         now_ms = node.clock.monotonic_ms()
         segment = self._next(remote)
@@ -120,7 +130,11 @@ class Copier:
         return True
 
     async def verify_due(self, remote: RemoteLog) -> bool:
-        """Read back the copy of the oldest local segment if that is due; false if it is not."""
+        """Verify the copy of the oldest local segment, if local retention would delete that
+        segment.
+
+        Returns True if it has verified the copy. `remote.verified` then allows the deletion.
+        """
         log = remote.log
         if not log.access.serves or len(log.bases) < 2:
             return False
@@ -140,9 +154,13 @@ class Copier:
         return True
 
     async def verify(self, remote: RemoteLog, offsets: range) -> bool:
-        """Read back the copies of `offsets`; false if some have none. A bad copy is distrusted.
+        """Read back the copies of `offsets`, and compare them with the local batches.
 
-        A sound copy with other records than the local ones is another cluster's, and is left alone.
+        Returns False if some of the offsets have no copy. A damaged copy is marked as distrusted,
+        and its error is raised.
+
+        An intact copy whose records differ from the local ones may belong to another cluster. It is
+        left alone, and `LogDamaged` is raised.
         """
         log = remote.log
         spans = list(layout.contiguous(remote.sound, offsets.start, offsets.stop))
@@ -168,9 +186,13 @@ class Copier:
         return True
 
     def _next(self, remote: RemoteLog) -> layout.RemoteSegment | None:
-        """The first offsets without a copy, up to the end of their segment or epoch.
+        """Choose the next upload: from the first offset without a copy to the end of its segment.
 
-        A follower fills only holes and replaces bad copies: its leader may have deleted those records.
+        The upload ends earlier if the leader epoch changes. Returns None if nothing can be uploaded
+        yet.
+
+        A follower only fills holes and replaces bad copies. It has to do that, because the leader
+        may already have deleted those records from its disk.
         """
         log, hosted = remote.log, remote.hosted
         if not copies(log) or not log.access.serves or hosted.gone or log.tiered_start < 0:
@@ -195,7 +217,10 @@ class Copier:
         )
 
     async def _mark_topic(self, remote: RemoteLog) -> None:
-        """Write the topic's marker before its first object, so that a deletion can find them all."""
+        """Write the topic's marker, by which `Cleanup.sweep` finds a deleted topic's objects.
+
+        This must happen before the topic's first object is written.
+        """
         await self._marks.check()
         node, hosted = self._node, remote.hosted
         image, restores = node.image, generation(node.image.producer_ids.next_producer_id)

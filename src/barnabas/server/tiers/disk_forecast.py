@@ -14,14 +14,16 @@ WINDOW_MS: Final = 600_000
 
 
 class DiskForecast:
-    """Goes by the appends of the last ten minutes, to all topics."""
+    """Predicts when a log directory fills up, from the appends to all topics in the last ten
+    minutes.
+    """
 
     def __init__(self, directories: Sequence[LogDirectory]) -> None:
         self._directories = directories
         self._samples: deque[tuple[int, list[int]]] = deque()
 
     def sample(self, now_ms: int) -> None:
-        """Note how much was appended so far."""
+        """Record how many bytes have been appended to each directory so far."""
         samples = self._samples
         if not samples or now_ms - samples[-1][0] >= 1_000:
             samples.append((now_ms, [home.volume.charged for home in self._directories]))
@@ -29,7 +31,10 @@ class DiskForecast:
             samples.popleft()
 
     def describe(self, now_ms: int) -> str:
-        """A clause about the directory that fills first. Blocks. Raises `OSError`."""
+        """Say which directory fills up first and when, as a clause for a message.
+
+        Blocks on the disk. Raises `OSError`.
+        """
         since_ms, charged = self._samples[0]
         forecasts = []
         for home, before in zip(self._directories, charged, strict=True):

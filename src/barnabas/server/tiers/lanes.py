@@ -1,4 +1,7 @@
-"""`Lanes`: threads that only calls to the store use, so a store that hangs holds up nothing else."""
+"""`Lanes`: dedicated threads for calls to the object store.
+
+A *lane* is one such thread. No other work uses them, so a store that hangs blocks nothing else.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ T = TypeVar("T")
 
 
 class Lanes:
-    """Runs `count` jobs at a time. A lane stays taken until its job ends, even if nobody waits."""
+    """Runs up to `count` blocking jobs at a time, each on its own thread.
+
+    A lane stays busy until its job ends, even if the caller has stopped waiting for the result.
+    """
 
     def __init__(self, executor: Executor, clock: Clock, count: int) -> None:
         self._clock = clock
@@ -30,7 +36,10 @@ class Lanes:
         return 0 if idle else self._clock.monotonic_ms() - self._progress_ms
 
     def progress(self) -> None:
-        """A long job calls this between its steps. Raises `OSError` once the node stops."""
+        """Record that a job has made progress. A long job calls this between its steps.
+
+        Raises `OSError` once the node is stopping, which ends the job.
+        """
         if self.stopped:
             raise InterruptedError("the node stops")
         self._progress_ms = self._clock.monotonic_ms()

@@ -1,8 +1,23 @@
-"""The keys and objects of tiered storage, and which of them belong to a replica's log. Pure.
+"""The keys and objects of tiered storage, and the rule for which belong to a replica's log. Pure.
 
-A remote segment never spans leader epochs. An epoch and an offset name one record for good, so a
-segment is valid exactly where its epoch is the one that the replica has for those offsets. What an
-unclean election has cut off is thereby left out, without any record of it.
+Under the cluster id, the store has these keys:
+
+|     topics/<topic id>.json                   a `TopicMarker`
+|     seen/<broker id>                         a broker's position in the metadata (`marks.py`)
+|     brokers/<broker id>_<process>            a `Heartbeat` (`presence.py`)
+|     <topic id>/<partition>/
+|         <stem>.log, .index, .producers       the data of a remote segment
+|         <stem>_<max timestamp>.json          its description, which is written last
+|         <leader epoch>.leader                an empty marker that each new leader writes
+|         <offset>.start                       an empty marker of the log start, before deletions
+
+A *stem* has the segment's base and end offsets, the leader epoch of its records, the leader epoch
+at the time of the upload, and a random part.
+
+A remote segment never crosses leader epochs. An epoch and an offset together identify one record
+for ever. So a segment belongs to a replica's log at exactly those offsets for which the replica has
+the segment's epoch. This excludes the records that an unclean election has cut off, without any
+bookkeeping.
 """
 
 from __future__ import annotations
@@ -34,7 +49,11 @@ _MARKER: Final = re.compile(r"(\d{20})(\.leader|\.start)")
 
 
 class ChunkEntry(NamedTuple):
-    """A run of whole batches that is read at once. It answers for offsets from `offset` on."""
+    """The index entry of a *chunk*: consecutive batches of a segment that are downloaded together.
+
+    The chunk covers the offsets from `offset` up to the next chunk's, and begins at byte
+    `position`.
+    """
 
     offset: int
     position: int
@@ -42,7 +61,11 @@ class ChunkEntry(NamedTuple):
 
 
 class SegmentIndex(msgspec.Struct, frozen=True):
-    """The `.index` object. `aborted` has the transactions that end in later segments too."""
+    """The content of a segment's `.index` object.
+
+    `aborted` has all aborted transactions that overlap the segment, including those that end in a
+    later one.
+    """
 
     chunks: list[ChunkEntry]
     aborted: list[AbortedTxn]
@@ -58,7 +81,7 @@ class ProducerSnapshots(msgspec.Struct, frozen=True):
 
 
 class TopicMarker(msgspec.Struct, frozen=True):
-    """Says that a topic existed at an offset of the metadata, and may have objects."""
+    """Records that a topic existed at an offset of the metadata log, and may have objects."""
 
     version: int
     topic: str
@@ -67,7 +90,11 @@ class TopicMarker(msgspec.Struct, frozen=True):
 
 
 class Heartbeat(msgspec.Struct, frozen=True):
-    """`beat` differs each time. `seen` names the other processes with the writer's broker id."""
+    """The object that a broker process keeps rewriting to show that it is running.
+
+    `beat` changes with every write. `seen` names the other processes with the same broker id whose
+    heartbeats the writer has seen.
+    """
 
     version: int
     beat: int
@@ -75,40 +102,46 @@ class Heartbeat(msgspec.Struct, frozen=True):
 
 
 class RemoteSegment(NamedTuple):
-    """One attempt to upload the offsets from `base` up to `end`, as its keys describe it."""
+    """A segment in the store, as its keys describe it. Each upload attempt makes a separate one.
+
+    It has the offsets from `base` up to `end`, all of leader epoch `epoch`. It is `complete` if all
+    its objects exist.
+    """
 
     epoch: int
     base: int
     end: int
     stem: str
     writer_epoch: int
-    """The partition's leader epoch at the upload."""
+    """The partition's leader epoch at the time of the upload."""
     max_timestamp: int | None = None
-    """None without a description, which is written last."""
+    """The largest record timestamp, from the description's key. None if there is no description."""
     size: int = 0
     modified_ms: int = 0
     complete: bool = False
 
     @property
     def description_key(self) -> str:
-        """The key of its `StoredSegment`."""
+        """The key of the segment's description, a `StoredSegment`."""
         return f"{self.stem}_{self.max_timestamp}.json"
 
     @property
     def keys(self) -> list[str]:
-        """All keys that it may have, in the order of deletion."""
+        """All keys that the segment may have, in the order in which to delete them."""
         described = [] if self.max_timestamp is None else [self.description_key]
         return described + [self.stem + suffix for suffix in DATA_SUFFIXES]
 
     @property
     def newest_ms(self) -> int:
-        """The time that retention goes by."""
+        """The timestamp for retention: the largest record timestamp, or else the time of the
+        upload.
+        """
         stamp = self.max_timestamp
         return self.modified_ms if stamp is None or stamp < 0 else stamp
 
 
 class Span(NamedTuple):
-    """The offsets from `start` up to `end` are read from `segment`."""
+    """A range of offsets, from `start` up to `end`, and the remote segment to read it from."""
 
     start: int
     end: int
@@ -116,7 +149,11 @@ class Span(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """A partition's folder. `leaders` and `starts` are the numbers of its markers."""
+    """The parsed content of a partition's folder in the store.
+
+    `segments` is keyed by stem. `leaders` has the epochs of the leader markers, and `starts` has
+    the offsets of the start markers.
+    """
 
     segments: dict[str, RemoteSegment]
     leaders: list[int]
@@ -124,27 +161,27 @@ class Listing(NamedTuple):
 
     @property
     def leader_epoch(self) -> int:
-        """The newest leader epoch that has left a trace."""
+        """The highest leader epoch that has written a marker or a segment to the folder, or -1."""
         return max([-1, *self.leaders, *(each.writer_epoch for each in self.segments.values())])
 
 
 def markers_folder(cluster_id: str) -> str:
-    """Where a cluster's `TopicMarker`s are."""
+    """The folder of a cluster's `TopicMarker`s."""
     return f"{quote(cluster_id, safe='')}/topics"
 
 
 def marks_folder(cluster_id: str) -> str:
-    """Where each broker of a cluster notes its position in the metadata log."""
+    """The folder in which each broker of a cluster records its position in the metadata log."""
     return f"{quote(cluster_id, safe='')}/seen"
 
 
 def heartbeats_folder(cluster_id: str) -> str:
-    """Where a cluster's `Heartbeat`s are."""
+    """The folder of a cluster's `Heartbeat`s."""
     return f"{quote(cluster_id, safe='')}/brokers"
 
 
 def shared_key(cluster_id: str) -> str:
-    """The key of an empty object that notes that two clusters have this id."""
+    """The key of the empty object which records that two running clusters have this id."""
     return f"{heartbeats_folder(cluster_id)}/shared"
 
 
@@ -154,26 +191,26 @@ def topic_marker_key(cluster_id: str, topic_id: bytes) -> str:
 
 
 def topic_folder(cluster_id: str, topic_id: bytes) -> str:
-    """The folder that has one folder for each partition."""
+    """A topic's folder, which has one subfolder for each partition."""
     return f"{quote(cluster_id, safe='')}/{uuids.to_text(topic_id)}"
 
 
 def marker_key(folder: str, number: int, kind: str) -> str:
-    """The key of an empty object that notes a `LEADER` epoch or a log `START`."""
+    """The key of an empty marker object for a `LEADER` epoch or a log `START`."""
     return f"{folder}/{number:020d}{kind}"
 
 
 def new_segment(
     folder: str, epoch: int, offsets: range, writer_epoch: int, unique: bytes
 ) -> RemoteSegment:
-    """An attempt whose keys no other has: `unique` are 8 random bytes."""
+    """Name a new upload attempt. `unique` is 8 random bytes, so that no other attempt has its keys."""
     base, end = offsets.start, offsets.stop
     stem = f"{folder}/{base:020d}_{end:020d}_{epoch}_{writer_epoch}_{unique.hex()}"
     return RemoteSegment(epoch, base, end, stem, writer_epoch)
 
 
 def parse_listing(folder: str, objects: Iterable[ObjectInfo]) -> Listing:
-    """Keys of another form are ignored, and so never deleted."""
+    """Parse the keys in a partition's folder. Unrecognised keys are ignored, and so never deleted."""
     listing = Listing({}, [], [])
     parts: dict[str, set[str | None]] = {}
     for each in objects:
@@ -194,14 +231,17 @@ def parse_listing(folder: str, objects: Iterable[ObjectInfo]) -> Listing:
 
 
 def epoch_ranges(epochs: Sequence[tuple[int, int]], start: int) -> dict[int, range]:
-    """The offsets of each epoch from `start` on. Records before the first epoch count as epoch -1."""
+    """Map each leader epoch to its range of offsets, leaving out offsets below `start`.
+
+    Records before the first epoch count as epoch -1.
+    """
     entries = [(-1, start), *epochs]
     ends = [*(offset for _, offset in epochs), NO_END]
     return {e: range(max(at, start), end) for (e, at), end in zip(entries, ends, strict=True)}
 
 
 def valid_offsets(segment: RemoteSegment, ranges: dict[int, range]) -> range:
-    """The part of a segment that belongs to the log with these `epoch_ranges`."""
+    """The offsets of `segment` that belong to a replica's log. `ranges` is its `epoch_ranges`."""
     own = ranges.get(segment.epoch, range(0))
     return range(max(segment.base, own.start), min(segment.end, own.stop))
 
@@ -219,7 +259,7 @@ def spans_of(segments: Iterable[RemoteSegment], ranges: dict[int, range]) -> lis
 
 
 def contiguous(spans: Sequence[Span], start: int, end: int = NO_END) -> Iterator[Span]:
-    """The spans from the one that holds `start` on, up to `end` or the first hole."""
+    """Yield consecutive spans, from the one that contains `start` up to `end` or the first hole."""
     for at in range(bisect_right(spans, start, key=lambda span: span.end), len(spans)):
         if spans[at].start > start or start >= end:
             return

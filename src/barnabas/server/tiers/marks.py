@@ -1,12 +1,20 @@
-"""`Marks`: ties an object store to one cluster, and to one history of it.
+"""`Marks`: ties an object store to one cluster, and to one history of that cluster.
 
-Each broker keeps in the store what it has `Seen` of the metadata, as it does on its disks. A store
-without marks is another place, such as a folder that is not mounted, and gets nothing. Marks that are
-ahead of the metadata show a rollback. The new history then skips their leader epochs, and as a segment
-counts only in its own epoch (`layout.py`), the abandoned ones are neither served nor in the way.
+Each broker keeps a *mark* in the store: an object with its position in the metadata log (`Seen`),
+like the one on its disks. A cluster begins a new *history* when it is rolled back to older
+metadata. Comparing the marks with the metadata detects two problems:
 
-A snapshot that runs while its original is stopped looks just like a rollback, and both need the older
-objects. So the fork is noted in the store, and no history deletes anything until one adopts the store.
+- **The wrong store.** A store that should have marks and has none is a different location, such as
+  a folder that is not mounted. Nothing is written to it.
+- **A rollback.** Marks that are ahead of the metadata show that the cluster was rolled back. The
+  new history then skips the leader epochs in the marks. A segment is valid only in its own epoch
+  (`layout.py`), so the segments of the abandoned history are not served, and do not conflict with
+  new uploads.
+
+A disk snapshot that is started while the original cluster is stopped looks exactly like a rollback.
+In that case both clusters need the older objects. So a rollback is recorded in the store as a
+*fork*, and neither history deletes anything until the operator lets one of them *adopt* the store
+(`barnabas adopt store`).
 """
 
 from __future__ import annotations
@@ -36,9 +44,10 @@ logger = logging.getLogger("barnabas.server")
 
 START_WAIT_S: Final = 3
 MAX_MARK_BYTES: Final = 4096
-#: Epochs skip by up to this many more, so that histories that cannot see each other differ too.
+#: Leader epochs skip ahead by a further random amount below this. Two histories that cannot see
+#: each other then get different epochs too.
 RANDOM_EPOCHS: Final = 10_000
-#: Empty objects next to the marks.
+#: The names of two empty objects in the folder of the marks, which record a fork and an adoption.
 FORKED: Final = "forked"
 ADOPTED: Final = "adopted"
 
@@ -49,13 +58,16 @@ NOT_SHARED: Final = "most brokers have left no mark there. barnabas.remote.url m
 
 
 class NotOurs(OSError):
-    """The store is not known to be this node's, so nothing is written to it or deleted from it."""
+    """The store is not known to belong to this cluster, so nothing is written or deleted there."""
 
 
 class Marks:
-    """Invariant: this broker's mark covers every leader epoch in which it has written to the store.
+    """Checks that the store belongs to this cluster, and keeps this broker's mark up to date.
 
-    `seen` is its position now. `relies` says whether any of its records are only in a store.
+    Invariant: this broker's mark covers every leader epoch in which it has written to the store.
+
+    `seen` returns the broker's current position in the metadata log. `relies` says whether any of
+    its records exist only in a store.
     """
 
     def __init__(
@@ -81,18 +93,23 @@ class Marks:
         self._departed = self._fork_unwritten = False
         #: Whether another history of this cluster may need the objects.
         self.forked = False
-        #: When the store was last adopted, by its own clock.
+        #: When the store was last adopted, by the store's clock, or -1.
         self.adopted_ms = -1
         #: Why the last check refused the store; empty if it did not.
         self.refusal = ""
 
     @property
     def ours(self) -> bool:
-        """The result of the last check."""
+        """Whether the last `check` recognised the store as this cluster's."""
         return self._recognised and not self.refusal
 
     async def floors(self, found: Floors | None, former: Seen) -> Floors | None:
-        """What the registration has to skip, given what the disks have `found` and last seen."""
+        """At startup, work out the leader epochs and producer ids that the controller must skip.
+
+        `found` is the result of the same check on the disks, and `former` is the position that the
+        disks had recorded. The store's marks can raise the result, or reveal a rollback that the
+        disks did not show. Returns None if nothing has to be skipped.
+        """
         node, marks, self._former = self._node, {}, former
         with suppress(OSError, ValueError, msgspec.DecodeError):  # TimeoutError is an OSError
             async with asyncio.timeout(START_WAIT_S):
@@ -107,10 +124,11 @@ class Marks:
                 ahead[node.node_id],
             )
             found, self._departed = found or Floors(-1, -1), True
-            with suppress(OSError):  # the first check tries again
+            with suppress(OSError):  # the first `check` writes the fork again
                 async with asyncio.timeout(START_WAIT_S):
                     await self.note_fork()
-        # Another broker's mark may also be ahead because that broker is running.
+        # Another broker's mark may be ahead just because that broker is running, so it proves no
+        # rollback. But a rollback is ruled out only if no mark is ahead.
         certain = node.node_id in marks and not ahead and not self._borrowed
         if found is None and (certain or not self._has_topics):
             return None
@@ -127,7 +145,10 @@ class Marks:
         return Floors(producer_id, epoch + node.ports.random.below(RANDOM_EPOCHS))
 
     async def note_fork(self) -> None:
-        """The store has what another history wrote: stop all deletions. Raises `OSError`."""
+        """Record that another history has written to the store, which stops all deletions.
+
+        Raises `OSError`.
+        """
         async with self._lock:
             self.forked = self._fork_unwritten = True
             if not self._departed:
@@ -153,7 +174,10 @@ class Marks:
         return f"{layout.marks_folder(self._node.cluster_id)}/{name}"
 
     async def check(self) -> None:
-        """Recognise the store, and bring the mark up to date. Raises `NotOurs`, `OSError`."""
+        """Check that the store is this cluster's, and update this broker's mark in it.
+
+        Raises `NotOurs` and `OSError`.
+        """
         async with self._lock:
             ownership, node = self._ownership, self._node
             known = await self._recognise()
@@ -173,14 +197,18 @@ class Marks:
                     partial(self._store.put, key, [b"%08x\n" % crc32(body), body])
                 )
                 self._written = seen
-            if self._brokers:  # a mark counts once it has been listed
+            # Remember the store's URL only after a listing has shown a mark in it.
+            if self._brokers:
                 owned = ownership.owned
                 ownership.owned = owned._replace(store=self._store.url, takes_store=False)
             await ownership.save()
             self._recognised = True
 
     async def check_shared(self) -> None:
-        """`check` before records leave a disk: half of the brokers must use this very store."""
+        """Run `check`, and make sure that at least half of the running brokers use this same store.
+
+        This is required before local segments are deleted.
+        """
         await self.check()
         node = self._node
         brokers = node.image.cluster.brokers.values()
@@ -190,7 +218,11 @@ class Marks:
 
     @property
     def _borrowed(self) -> bool:
-        """Another URL with the original's mark may be another name of the original's store."""
+        """Whether this node is a copy of another, and the store may be the original's.
+
+        A different URL does not rule that out. If the store has the original's mark, the URL may be
+        another name for the same store.
+        """
         owned = self._ownership.owned
         marked = self._node.node_id in self._brokers
         return owned.borrowed and (marked or owned.store == self._store.url)
@@ -201,6 +233,7 @@ class Marks:
         return any(is_tiered(image, name) for name in image.topics.by_name)
 
     async def _recognise(self) -> bool:
+        """List the marks, and return whether the store is this cluster's or may become so."""
         owned, store = self._ownership.owned, self._store
         listed = await self._lanes.run(self._list)
         self._brokers = {int(name) for name in listed if name.isdecimal()}
@@ -208,7 +241,8 @@ class Marks:
             self.adopted_ms = listed[ADOPTED].modified_ms
         self.forked |= FORKED in listed
         if self.forked and FORKED not in listed and not self._fork_unwritten:
-            try:  # a listing may leave the note out
+            # A listing may miss an object, so check directly that the fork's object is gone.
+            try:
                 await self._lanes.run(partial(store.head, self._key(FORKED)))
             except FileNotFoundError:
                 self.forked = False
@@ -216,7 +250,8 @@ class Marks:
             return True
         if owned.store:
             return owned.store != store.url and not self._has_topics
-        folder = layout.markers_folder(self._node.cluster_id)  # release 0.2 left only these
+        # Release 0.2 wrote no marks, so its store is recognised by the topic markers.
+        folder = layout.markers_folder(self._node.cluster_id)
         return not self._relies() or await self._lanes.run(lambda: any(store.list(folder)))
 
     def _list(self) -> dict[str, ObjectInfo]:

@@ -1,4 +1,8 @@
-"""Reads a follower's initial state from the store, if the leader's early records are only there."""
+"""Reads a new follower's initial state from the object store.
+
+The follower copies only the leader's local segments. It needs the leader epochs and the producer
+state of the earlier records, which exist only in the store.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +18,10 @@ from barnabas.server.tiers.upload import restore_producers
 
 
 def read_remote_part(store: ObjectStore, folder: str, offsets: range, epoch: int) -> RemotePart:
-    """The epochs of `offsets`, whose last one is of `epoch`, and the producer state behind them.
+    """Read the leader epochs of `offsets`, and the producer state at their end.
 
-    Blocks. Raises `DamagedObject`, `OSError`.
+    `epoch` is the leader epoch of the last of these offsets. Blocks. Raises `DamagedObject` and
+    `OSError`.
     """
     end = offsets.stop
     found = [
@@ -39,7 +44,8 @@ def _read(store: ObjectStore, segment: RemoteSegment, offsets: range) -> RemoteP
     state = TierState(offsets.start, opened.contents.epochs)
     if segment.end == offsets.stop:
         return RemotePart(state, snapshots.after)
-    # Another replica has uploaded it, and its segments end at other offsets than the leader's.
+    # The segment reaches beyond the wanted offset, because it was uploaded by a replica whose
+    # segments end at different offsets than the leader's. Replay its batches up to that offset.
     producers = restore_producers(snapshots.before, segment.base)
     for number in range(opened.chunk_of(offsets.stop - 1) + 1):
         data = memoryview(objects.read_chunk(store, opened, number).data)

@@ -1,6 +1,7 @@
-"""Reads a remote segment's objects, and checks every byte. All of it blocks.
+"""Reads the objects of a remote segment (`layout.py`), and checks every byte against its checksum.
 
-Each function raises `DamagedObject` for wrong content, and `OSError`.
+All functions block. They raise `DamagedObject` if the content is wrong, and `OSError` if the store
+fails.
 """
 
 from __future__ import annotations
@@ -39,24 +40,27 @@ _JSON_FACTOR: Final = 8
 
 
 class OpenSegment(NamedTuple):
-    """All that is needed to find and check a remote segment's batches."""
+    """A remote segment's description and index, which are enough to find and check its batches."""
 
     description: StoredSegment
     contents: SegmentIndex
 
     @property
     def weight(self) -> int:
-        """About the memory that it takes."""
+        """An estimate of its size in memory, in bytes."""
         described = self.description
         return 1000 + _JSON_FACTOR * _attachment(described, INDEX).size + described.log.size // 2000
 
     def chunk_of(self, offset: int) -> int:
-        """The number of the chunk that answers for `offset`; -1 if there are no batches."""
+        """The number of the chunk that covers `offset`, or -1 if the segment has no batches."""
         return bisect_right(self.contents.chunks, offset, key=lambda entry: entry.offset) - 1
 
 
 class Chunk(NamedTuple):
-    """Whole batches. Batch `i` ends at offset `lasts[i]`, and begins at `positions[i]`."""
+    """Consecutive batches of a remote segment that were downloaded together.
+
+    Batch `i` begins at byte `positions[i]` of `data`, and its last offset is `lasts[i]`.
+    """
 
     data: bytes
     lasts: array[int]
@@ -65,12 +69,12 @@ class Chunk(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """About the memory that it takes."""
+        """An estimate of its size in memory, in bytes."""
         return 1000 + len(self.data) + 16 * len(self.lasts) + 8 * len(self.aborted)
 
 
 def describe(store: ObjectStore, segment: RemoteSegment) -> StoredSegment:
-    """The description, which must be that of this very segment."""
+    """Read a segment's description, and check that it describes this segment and no other."""
     key = segment.description_key
     found = decode_segment(store.get(key, 0, MAX_DESCRIPTION_BYTES))
     objects = [found.log, *found.attachments.values()]
@@ -84,18 +88,18 @@ def describe(store: ObjectStore, segment: RemoteSegment) -> StoredSegment:
 
 
 def open_segment(store: ObjectStore, segment: RemoteSegment) -> OpenSegment:
-    """The description and the index."""
+    """Read a segment's description and index."""
     description = describe(store, segment)
     return OpenSegment(description, _decode(store, _attachment(description, INDEX), SegmentIndex))
 
 
 def read_producers(store: ObjectStore, description: StoredSegment) -> ProducerSnapshots:
-    """The producer state at both ends."""
+    """Read the snapshots of the producer state at the start and at the end of a segment."""
     return _decode(store, _attachment(description, PRODUCERS), ProducerSnapshots)
 
 
 def read_chunk(store: ObjectStore, opened: OpenSegment, number: int) -> Chunk:
-    """One chunk, with the aborted transactions that overlap it."""
+    """Read one chunk of a segment, with the aborted transactions that overlap it."""
     entry, data = opened.contents.chunks[number], _chunk_bytes(store, opened, number)
     lasts, positions = array("q"), array("q")
     for position, header in iter_batches(data):
@@ -116,7 +120,10 @@ def verify(
     progress: Callable[[], None],
     expected: Generator[BatchHeader],
 ) -> int | None:
-    """Read all of a segment back. Returns the offset of the first `expected` batch that it lacks."""
+    """Read back an entire segment, and check that it has the `expected` batches.
+
+    Returns the base offset of the first expected batch that is missing, or None if all are there.
+    """
     opened = open_segment(store, segment)
     read_producers(store, opened.description)
     with closing(expected):
@@ -124,7 +131,7 @@ def verify(
         for number in range(len(opened.contents.chunks)):
             progress()
             for _, header in iter_batches(_chunk_bytes(store, opened, number)):
-                if header == wanted:  # with its offset, epoch and checksum
+                if header == wanted:  # the comparison includes the offset, epoch and checksum
                     wanted = next(expected, None)
     return None if wanted is None else wanted.base_offset
 

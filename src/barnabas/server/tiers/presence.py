@@ -1,12 +1,16 @@
-"""`Presence`: finds a second cluster with the same id in the store, and then forbids all deletions.
+"""`Presence`: detects a second running cluster with the same id in the store, and stops deletions.
 
-Nothing on its disks tells a copy of a cluster from the original after a restart. So each process
-rewrites a heartbeat object of its own, and deletes nothing until the heartbeats of all other processes
-with its broker id have stopped. A heartbeat names those that its writer has seen. One that names this
-process proves that both run at once, which is noted in the store until an operator removes the note.
+A cluster that was started from a copy of the disks cannot tell from them whether it is the copy or
+the original. So each broker process keeps rewriting a heartbeat object in the store, under a key
+that is unique to the process. It is *alone* once the heartbeats of all other processes with its
+broker id have stopped changing. It deletes objects only while it is alone.
 
-Both clusters would upload different records under the same offsets and leader epochs, and a reader
-cannot tell whose they are. So only a process that has been alone may upload.
+Each heartbeat lists the other heartbeats that its writer has seen. If another heartbeat lists this
+process, both must be running at the same time. That is recorded in the store, and forbids deletions
+until an operator removes the record.
+
+Two such clusters would also upload different records under the same offsets and leader epochs, and
+a reader could not tell them apart. So a process may upload only after it has been alone once.
 """
 
 from __future__ import annotations
@@ -28,23 +32,31 @@ from barnabas.server.tiers.lanes import Lanes
 
 logger = logging.getLogger("barnabas.server")
 
-#: A process has ended when its heartbeat is unchanged for this many of its intervals.
+#: A process counts as ended when its heartbeat has not changed for this many of its intervals.
 MISSED_BEATS: Final = 6
-#: One listing may leave a heartbeat out.
+#: How many checks a process needs before it can be alone, because a single listing may miss a
+#: heartbeat.
 FIRST_CHECKS: Final = 2
 MAX_HEARTBEAT_BYTES: Final = 1 << 16
 _NAME: Final = re.compile(r"[0-9a-f]{16}_(\d{1,19})")
 
 
 class _Other(NamedTuple):
-    """Another process's last heartbeat. `left_ms` runs only while the store answers."""
+    """Another process's last heartbeat, and the time left until that process counts as ended.
+
+    `left_ms` counts down only while the store responds.
+    """
 
     content: bytes
     left_ms: int
 
 
 class Presence:
-    """`registered` says whether the broker is an active member of its cluster."""
+    """Writes this process's heartbeat, and watches those of other processes with its broker id.
+
+    `registered` says whether the broker is an active member of its cluster. It does nothing while
+    that is False.
+    """
 
     def __init__(
         self, node: NodeContext, store: ObjectStore, registered: Callable[[], bool]
@@ -57,18 +69,22 @@ class Presence:
         self._name = f"{node.ports.random.bytes(8).hex()}_{self._interval_ms}"
         self._others: dict[str, _Other] = {}
         self._checks = 0
-        #: Whether the store has the note that two clusters use this folder.
+        #: Whether the store records that two running clusters use this folder.
         self.shared = False
-        #: Whether this process has ever been `alone`. It then goes on uploading when a copy starts.
+        #: Whether this process has ever been `alone`. If so, it keeps uploading when a copy of the
+        #: cluster starts later.
         self.may_upload = False
 
     @property
     def alone(self) -> bool:
-        """Whether objects may be deleted."""
+        """Whether no other process with this broker id uses the store, so objects may be deleted."""
         return self._checks >= FIRST_CHECKS and not self._others and not self.shared
 
     async def run(self) -> None:
-        """Check and beat until cancelled. Other work reports a store that fails."""
+        """Check the other heartbeats and write ours at each interval, until cancelled.
+
+        Errors of the store are ignored here, because the other background tasks report them.
+        """
         while True:
             if self._registered():
                 with suppress(OSError):
@@ -99,7 +115,10 @@ class Presence:
         self.may_upload |= self.alone
 
     async def _follow(self, key: str, interval_ms: int) -> bool:
-        """Read another process's heartbeat; true if it is new and names this process."""
+        """Read another process's heartbeat. Returns True if it has changed and lists this process.
+
+        A heartbeat that has stopped changing for long enough is deleted.
+        """
         known = self._others.setdefault(key, _Other(b"", MISSED_BEATS * interval_ms))
         content = known.content
         with suppress(FileNotFoundError):

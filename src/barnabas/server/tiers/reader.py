@@ -1,7 +1,11 @@
-"""`RemoteReader`: serves fetches from a bounded cache, which it fills in the background.
+"""`RemoteReader`: serves fetches of remote records from a cache that it fills in the background.
 
-A fetch never waits for the store itself. It starts a load and parks as if there were no records yet,
-so its other partitions are answered as soon as they have some.
+A fetch never waits for the store directly. On a cache miss it starts a *load*, which is one
+download, and then waits as if the partition had no records yet. So it can still respond as soon as
+its other partitions have records.
+
+The cache is bounded. It holds the indexes of segments, and *chunks*, which are about 1 MiB of
+consecutive batches.
 """
 
 from __future__ import annotations
@@ -31,23 +35,31 @@ logger = logging.getLogger("barnabas.server")
 CACHE_BYTES: Final = 64 << 20
 LOADS: Final = 8
 READ_AHEAD: Final = 4
-#: A partition keeps its share of the cache for this long after a read.
+#: A partition counts as being read for this long after its last read. The cache's read-ahead space
+#: is divided among those partitions.
 ACTIVE_MS: Final = 10_000
 ATTEMPTS: Final = 3
 RETRY_MS: Final = 100
-#: How long a failed load is answered with its error, before the store is asked again.
+#: For how long after a failed load readers get its error, before the load is tried again.
 FAILURE_MS: Final = 500
 _INDEX: Final = -1
 
 CacheKey = tuple[str, int]
-"""A segment's stem and the number of a chunk; or `_INDEX` with a stem or a partition's folder."""
+"""Identifies a load or a cache entry.
+
+It is `(stem, number)` for a chunk, `(stem, _INDEX)` for a segment's index, and `(folder, _INDEX)`
+for the listing of a partition. A stem is the common prefix of a segment's keys.
+"""
 Loaded = Chunk | OpenSegment
 Load = Callable[[], Awaitable[Loaded | None]]
 
 
 class RemoteReader:
-    """Invariant: at most `LOADS` loads run, and the cache exceeds `CACHE_BYTES` only to hold one chunk
-    with its index."""
+    """Reads remote records for all partitions of a broker, through one LRU cache.
+
+    Invariant: at most `LOADS` loads run at a time. The cache exceeds `CACHE_BYTES` only if it needs
+    that to hold a single chunk with its index.
+    """
 
     def __init__(self, node: NodeContext, store: ObjectStore, lanes: Lanes) -> None:
         self._node = node
@@ -72,9 +84,10 @@ class RemoteReader:
         at_least_one: bool,
         aborted: bool,
     ) -> ReadResult | ColdRead | None:
-        """As `log.read.read`, for an offset below the local segments.
+        """Read like `log.read.read`, but at an offset below the local segments.
 
-        None: it is being loaded, and the partition's readers will be woken. Raises `KafkaError`.
+        Returns None if the records are still being loaded. The partition's readers are woken when a
+        load ends. Raises `KafkaError`.
         """
         self._note_read(remote)
         while offset < min(remote.log.log_start_offset, upper):
@@ -98,7 +111,7 @@ class RemoteReader:
                     self._read_ahead(remote, span, opened, number)
                     offsets = range(offset, min(span.end, upper))
                     return _slice(chunk, offsets, max_bytes, at_least_one, aborted)
-            offset = span.end  # the rest of its offsets have no records
+            offset = span.end  # the span has no records from `offset` on
         offset = max(offset, remote.log.log_start_offset)
         return read(
             remote.log, offset, max_bytes, upper, at_least_one=at_least_one, aborted=aborted
@@ -123,7 +136,12 @@ class RemoteReader:
         self._start(remote, key, load)
 
     def _read_ahead(self, remote: RemoteLog, span: Span, opened: OpenSegment, number: int) -> None:
-        """Load the next chunks, unless other readers wait or it would evict their chunks unread."""
+        """Start to load the chunks after chunk `number`.
+
+        Nothing is started while other partitions wait for loads. The amount is limited to this
+        partition's share of the cache, so that other readers' chunks are not evicted before they
+        are read.
+        """
         share = CACHE_BYTES // (2 * upload.CHUNK_BYTES * len(self._read_ms))
         ahead = min(READ_AHEAD, share - 1)
         while ahead > 0 and len(self._loading) < LOADS - 2 and not self._waiting.keys() - {remote}:
@@ -174,7 +192,9 @@ class RemoteReader:
         del self._failed[key]
 
     async def _attempts(self, remote: RemoteLog, load: Load) -> Loaded | None:
-        """A failure may be that of one request, or of one copy among several."""
+        """Try a load up to `ATTEMPTS` times. A failure may affect only one request, or only one
+        copy.
+        """
         for _ in range(ATTEMPTS - 1):
             remote.counts["remotefetchrequests"] += 1
             try:
@@ -219,7 +239,11 @@ class RemoteReader:
     async def _get(
         self, remote: RemoteLog, segment: RemoteSegment, job: Callable[[], Loaded]
     ) -> Loaded | None:
-        """None if the segment is bad and there is another copy, which the reader then finds."""
+        """Run a download from `segment`. If the segment is damaged or missing, distrust it.
+
+        The first such failure returns None, so that the reader looks for another copy. If a segment
+        that is already distrusted fails and is still listed, the error is raised.
+        """
         try:
             return await self._lanes.run(job)
         except (CorruptRecord, FileNotFoundError):
@@ -234,7 +258,7 @@ class RemoteReader:
 def _slice(
     chunk: Chunk, offsets: range, max_bytes: int, at_least_one: bool, aborted: bool
 ) -> ReadResult:
-    """The whole batches of `offsets` that fit."""
+    """Return the complete batches of `chunk` that lie within `offsets` and fit in `max_bytes`."""
     first, stop = bisect_left(chunk.lasts, offsets.start), bisect_left(chunk.lasts, offsets.stop)
     start = chunk.positions[first]
     fitting = bisect_right(chunk.positions, start + max_bytes) - 1

@@ -1,4 +1,8 @@
-"""`RemoteLog`: one replica's view of its partition's objects."""
+"""`RemoteLog`: one replica's view of its partition's objects in the store.
+
+A *span* is a range of offsets together with the remote segment that holds it (`layout.py`). A
+*visit* is one run of the background work for the partition (`service.py`).
+"""
 
 from __future__ import annotations
 
@@ -21,8 +25,11 @@ from barnabas.server.tiers.layout import (
 
 
 class RemoteLog:
-    """The last listing, with this replica's own uploads and deletions since. It may be wrong, so no
-    deletion rests on it alone."""
+    """The last listing of a partition's folder, plus this replica's uploads and deletions since
+    then.
+
+    The view may be wrong or out of date, so no deletion is based on it alone.
+    """
 
     def __init__(self, hosted: HostedPartition, folder: str, counts: Counter[str]) -> None:
         self.hosted = hosted
@@ -33,27 +40,32 @@ class RemoteLog:
         self.counts = counts
         self.listing = Listing({}, [], [])
         self.listed = False
-        #: How many listings in a row had no trace of any leader, although the log is tiered.
+        #: How many listings in a row showed nothing from any leader, although the log is tiered.
         self.unclaimed_listings = 0
-        #: When the next visit is due, and when one must list the folder again.
+        #: The monotonic times at which the next visit is due, and at which a visit must list the
+        #: folder again.
         self.visit_ms = self.relist_ms = 0
-        #: The leader epoch whose marker this replica has written.
+        #: The leader epoch for which this replica has written a leader marker.
         self.claimed_epoch = -1
-        #: The log start that `barnabas.tier` has, and whether that file is being written.
+        #: The log start that is saved in the file `barnabas.tier`, and whether that file is being
+        #: written.
         self.saved_start = -1
         self.saving = False
-        #: `Log.replaced`, and the offset below which the copies of local records were just read back.
+        #: The result of the last verification: the value of `Log.replaced` at that time, and the
+        #: offset below which the copies were read back. It is void once `Log.replaced` has changed.
         self.verified = (-1, 0)
-        #: Since when closed segments have been waiting for their upload.
+        #: The monotonic time since which closed segments have been waiting for their upload, or
+        #: None.
         self.behind_since_ms: int | None = None
-        #: What went wrong at the last visit, and at the last read.
+        #: The error messages of the last visit and of the last read. They are empty after a
+        #: success.
         self.failure = self.read_failure = ""
         self._distrusted: set[str] = set()
         self._spans_of: object = None
         self._spans: tuple[list[Span], list[Span]] = ([], [])
 
     async def refresh(self, store: ObjectStore, lanes: Lanes) -> None:
-        """List the folder. Raises `OSError`."""
+        """List the partition's folder again, and update the view. Raises `OSError`."""
         before = set(self.listing.segments)
         listing = await lanes.run(lambda: parse_listing(self.folder, store.list(self.folder)))
         listing.segments.update({k: v for k, v in self.listing.segments.items() if k not in before})
@@ -63,22 +75,24 @@ class RemoteLog:
         self.unclaimed_listings = self.unclaimed_listings + 1 if unclaimed else 0
 
     def add(self, segment: RemoteSegment) -> None:
-        """A segment was uploaded."""
+        """Add a segment that this replica has uploaded."""
         self.listing.segments[segment.stem] = segment
         self._spans_of = None
 
     def remove(self, segment: RemoteSegment) -> None:
-        """A segment was deleted."""
+        """Remove a segment that this replica has deleted."""
         self.listing.segments.pop(segment.stem, None)
         self._spans_of = None
 
     def distrust(self, segment: RemoteSegment) -> None:
-        """A segment is damaged or being deleted. It is read only where there is no other."""
+        """Mark a segment as damaged or being deleted. It is then read only if there is no other
+        copy.
+        """
         self._distrusted.add(segment.stem)
         self._spans_of = None
 
     def is_sound(self, segment: RemoteSegment) -> bool:
-        """Whether it counts as a copy."""
+        """Whether a segment counts as a copy of its records: it is complete and not distrusted."""
         return segment.complete and segment.stem not in self._distrusted
 
     def ranges(self) -> dict[int, range]:
@@ -86,7 +100,11 @@ class RemoteLog:
         return epoch_ranges(self.log.epochs.entries(), self.log.earliest_offset)
 
     def abandoned(self, since_ms: int) -> list[RemoteSegment]:
-        """On a leader: what earlier leaders uploaded after `since_ms`, with records that it lacks."""
+        """On a leader, find the segments with records that are not in this replica's log.
+
+        Only complete segments count that were uploaded in an earlier leader epoch, and after
+        `since_ms`.
+        """
         ranges, epoch = self.ranges(), self.hosted.replica.leader_epoch
         return sorted(
             each
@@ -107,24 +125,24 @@ class RemoteLog:
         return self._current()[1]
 
     def find(self, offset: int) -> Span | None:
-        """Where to read `offset`."""
+        """The span from which to read `offset`, or None. A trusted copy is preferred."""
         sound, readable = self._current()
         return next(contiguous(sound, offset), None) or next(contiguous(readable, offset), None)
 
     @property
     def copied_until(self) -> int:
-        """The first local offset without a copy."""
+        """The first local offset that has no trusted copy in the store."""
         return covered_until(self.sound, self.log.log_start_offset)
 
     @property
     def first_missing(self) -> int | None:
-        """The first offset that is neither on the disk nor listed."""
+        """The first offset of the log that is neither on the disk nor in the listing, or None."""
         reached = covered_until(self.readable, self.log.earliest_offset)
         return reached if reached < self.log.log_start_offset else None
 
     @property
     def size(self) -> int:
-        """Bytes of the batches in the store."""
+        """The size in bytes of the remote segments that belong to this replica's log."""
         return sum(span.segment.size for span in self.readable)
 
     def backlog(self) -> list[int]:
@@ -134,7 +152,8 @@ class RemoteLog:
 
     def _current(self) -> tuple[list[Span], list[Span]]:
         log = self.log
-        if not log.access.serves:  # a truncation changes the epochs off the loop
+        # The epochs are not safe to read now: a truncation may be changing them on another thread.
+        if not log.access.serves:
             return [], []
         state = (log.earliest_offset, log.replaced, log.latest_epoch, len(log.epochs))
         if state != self._spans_of:

@@ -1,7 +1,9 @@
-"""Retention of tiered logs. It never calls the store, so it goes on while that is away.
+"""Retention for tiered logs. It never calls the store, so it keeps working while the store is down.
 
-The leader moves the log start by `retention.*`, over both tiers. Each replica deletes its own segments
-by `local.retention.*`, but only those below the log start or with a copy that it has just read back.
+There are two kinds. The leader moves the log start according to `retention.*`, which counts both
+tiers. Each replica deletes its local segments according to `local.retention.*`. It deletes a
+segment only if that is below the log start, or if it has just read the segment's copy back from the
+store.
 """
 
 from __future__ import annotations
@@ -23,7 +25,10 @@ from barnabas.server.tiers.remote_log import RemoteLog
 
 
 def locally_due(log: Log, clock: CheckedClock, limit: int) -> int:
-    """The offset below which `local.retention.*` frees segments, among those that end by `limit`."""
+    """The offset below which `local.retention.*` would delete local segments.
+
+    Only segments that end at or before `limit` are considered.
+    """
     config = log.config
     local = replace(
         config, retention_ms=config.local_retention_ms, retention_bytes=config.local_retention_bytes
@@ -33,13 +38,17 @@ def locally_due(log: Log, clock: CheckedClock, limit: int) -> int:
 
 
 def expired_until(remote: RemoteLog, now_ms: int, clock: CheckedClock) -> int:
-    """The log start that `retention.*` asks for. It stops at offsets that the store does not list."""
+    """The log start that `retention.*` calls for, over both tiers.
+
+    It never passes offsets that are missing from the store's listing.
+    """
     log, config = remote.log, remote.log.config
     start, local = log.earliest_offset, log.log_start_offset
     if "delete" not in config.cleanup_policy:
         return start
     spans = list(contiguous(remote.readable, start, local))
-    # A segment that overlaps its neighbour is not counted, so the size errs low.
+    # A segment that overlaps its neighbour or the local log counts as 0 bytes, so the total is
+    # never too high.
     sizes = [s.segment.size * (s.start == s.segment.base and s.end <= local) for s in spans]
     behind = log.size() + sum(sizes)
     for span, size in zip(spans, sizes, strict=True):
@@ -55,9 +64,11 @@ def expired_until(remote: RemoteLog, now_ms: int, clock: CheckedClock) -> int:
 
 
 def deleted_until(remote: RemoteLog) -> int:
-    """The offset after the holes that an earlier leader's retention has left.
+    """The log start after skipping the holes that an earlier leader's retention has left in the
+    store.
 
-    Only a replica that missed the move of the log start sees such holes, after an unclean election.
+    The store's start markers say how far that leader deleted. Such holes appear only after an
+    unclean election, on a replica that missed the move of the log start.
     """
     start, local = remote.log.earliest_offset, remote.log.log_start_offset
     noted = min(max(remote.listing.starts, default=0), local)
@@ -67,8 +78,11 @@ def deleted_until(remote: RemoteLog) -> int:
 
 
 class TieredRetention:
-    """`leads` says whether a replica is the leader beyond doubt. `retain` deletes a log's segments
-    below `Log.removable_below`."""
+    """Applies both kinds of retention to a replica of a tiered partition.
+
+    `leads` says whether a replica is certainly its partition's leader. `retain` deletes a log's
+    local segments below `Log.removable_below`.
+    """
 
     def __init__(
         self,
@@ -83,7 +97,7 @@ class TieredRetention:
         self._retain = retain
 
     async def apply(self, remote: RemoteLog) -> None:
-        """Move the log start, note it on disk, and delete the segments that may go."""
+        """Move the log start, save it on disk, and delete the local segments that may be deleted."""
         log, logs = remote.log, self._manager.logs
         busy = not log.access.allows(Work.RETAIN) or remote.saving
         if busy or remote.hosted.gone or log.offline is not None:
@@ -108,7 +122,10 @@ class TieredRetention:
             self._retain(log)
 
     def _decide(self, remote: RemoteLog, now_ms: int) -> int:
-        """Returns the offset below which segments may go. Raises `OSError`."""
+        """Move the log start if this replica leads, and roll the active segment if that is due.
+
+        Returns the offset below which local segments may be deleted. Raises `OSError`.
+        """
         log = remote.log
         if self._leads(remote):
             raise_log_start(remote.log, deleted_until(remote))
@@ -125,7 +142,11 @@ class TieredRetention:
         return log.bases[max(0, log.segment_index(max(log.tiered_start, copied)))]
 
     async def _save(self, remote: RemoteLog, state: TierState | None, removable: int) -> None:
-        """Write `barnabas.tier`. A truncation, a move, a deletion and a stop wait for that."""
+        """Write the file `barnabas.tier`, or remove it if `state` is None.
+
+        Local segments below `removable` may be deleted only after the write has succeeded.
+        Truncating, moving or deleting the log, and stopping the node, all wait for the write.
+        """
         log, logs = remote.log, self._manager.logs
         home, job_done = logs.homes[log.topic, log.partition], self._manager.begin_job()
         ended = asyncio.Event()
@@ -152,7 +173,11 @@ class TieredRetention:
 
 
 def copies(log: Log) -> bool:
-    """Whether the topic's configs ask for uploads. A broker's default can make a topic compacted."""
+    """Whether the topic's configs call for uploads.
+
+    Compacted topics are never uploaded. That has to be checked here, because a broker's default can
+    make a tiered topic compacted.
+    """
     config = log.config
     return (
         config.remote_storage

@@ -1,7 +1,9 @@
-"""Searches by time among remote segments, for ListOffsets.
+"""Searches remote segments by timestamp, for ListOffsets.
 
-The keys have each segment's largest timestamp, so a search for a recent time asks the store nothing.
-Each function blocks, and raises `DamagedObject` and `OSError`.
+A segment's keys include its largest timestamp, so a search for a recent time downloads nothing. A
+*span* is a range of offsets in one remote segment (`layout.py`).
+
+The searches block, and raise `DamagedObject` and `OSError`.
 """
 
 from __future__ import annotations
@@ -19,13 +21,13 @@ from barnabas.server.tiers.layout import Span
 
 
 def newest(span: Span) -> int:
-    """No record of the span has a larger timestamp."""
+    """An upper bound for the timestamps in a span: the largest timestamp of its segment."""
     stamp = span.segment.max_timestamp
     return -1 if stamp is None else stamp
 
 
 def first_at(store: ObjectStore, spans: Sequence[Span], timestamp: int) -> TimestampOffset | None:
-    """The first record that is not older than `timestamp`."""
+    """Find the first record whose timestamp is at least `timestamp`."""
     for span in spans:
         for header, data in _batches(store, span, timestamp):
             with suppress(CorruptRecord):
@@ -33,21 +35,24 @@ def first_at(store: ObjectStore, spans: Sequence[Span], timestamp: int) -> Times
                     if record.timestamp >= timestamp and record.offset >= span.start:
                         return TimestampOffset(record.timestamp, record.offset, header.leader_epoch)
                 continue
-            # Its records cannot be read. A reader that starts at the batch misses nothing.
+            # The batch's records cannot be decoded. Return its first offset, so that a consumer
+            # that starts there misses nothing.
             offset = max(header.base_offset, span.start)
             return TimestampOffset(header.max_timestamp, offset, header.leader_epoch)
     return None
 
 
 def first_newest(store: ObjectStore, spans: Sequence[Span], least: int) -> TimestampOffset | None:
-    """The first record with the largest timestamp, if that is at least `least`."""
+    """Find the first record with the largest timestamp. Returns None if that is below `least`."""
     largest = -1
     for span in sorted(spans, key=newest, reverse=True):
         if newest(span) < max(least, largest + 1):
             break
         if first_at(store, [span], newest(span)) is not None:
             largest = newest(span)
-        else:  # that record is below the log start, or was cut off
+        else:
+            # The segment's newest record is outside the span: below the log start, or cut off by an
+            # unclean election. So scan the span's batches.
             stamps = (
                 _newest_from(span.start, *each) for each in _batches(store, span, largest + 1)
             )

@@ -1,7 +1,13 @@
-"""`TieredStorage`: what the rest of a broker sees of tiered storage, and its background work.
+"""`TieredStorage`: the broker's interface to tiered storage, and its background tasks.
 
-Retention runs on a timer and never calls the store. Workers visit one partition at a time to upload,
-read back and delete. Readers have threads of their own, so no upload holds them up.
+- `_tick` runs on a timer. It applies retention, which never calls the store, and queues the
+  partitions that are due for a visit.
+- Each of the `WORKERS` tasks takes one partition at a time from that queue. A *visit* to a
+  partition uploads a segment, verifies a copy, and deletes expired remote segments.
+- `_sweep` checks that the store is this cluster's, and deletes the objects of deleted topics.
+- `Presence.run` watches for another cluster with the same id.
+
+Reads for clients use separate threads, so that uploads never delay them.
 """
 
 from __future__ import annotations
@@ -49,12 +55,13 @@ T = TypeVar("T")
 
 WORKERS: Final = 2
 LONGEST_TICK_MS: Final = 5_000
-#: A folder is listed again after this many intervals, if nothing else asks for it.
+#: A partition's folder is listed again after this many task intervals at the latest.
 RELIST_INTERVALS: Final = 20
 STALLED_MS: Final = 30_000
 BEHIND_MS: Final = 600_000
 FORECAST_S: Final = 1.0
-#: A leader leaves its marker at its first visit. A follower reports it missing after this many listings.
+#: A leader writes its marker to the store at its first visit. If this many listings in a row show
+#: nothing from any leader, the replica reports a problem.
 UNCLAIMED_LISTINGS: Final = 5
 UNCLAIMED: Final = (
     "nothing from its leader is there. barnabas.remote.url must be the same place on all brokers"
@@ -63,7 +70,7 @@ _FAILURES: Final = (OSError, CorruptRecord, KafkaError)
 
 
 def open_store(config: BrokerConfig) -> ObjectStore:
-    """The configured store. Nothing is read or written. Raises `ConfigError`."""
+    """Create the client for the configured store, without accessing it. Raises `ConfigError`."""
     from barnabas.host.object_stores import open_object_store
 
     try:
@@ -73,8 +80,12 @@ def open_store(config: BrokerConfig) -> ObjectStore:
 
 
 class TieredStorage:
-    """`in_touch` says whether the broker reaches the controller. `retain` runs a log's local deletion,
-    and `suspect` reports damage at one of its offsets."""
+    """Tiered storage on one broker.
+
+    `in_touch` says whether the broker can reach the controller. `retain` deletes a log's removable
+    local segments. `suspect` reports possible damage at an offset of a local log. `ownership` and
+    `seen` are passed to `Marks`.
+    """
 
     def __init__(
         self,
@@ -117,17 +128,17 @@ class TieredStorage:
         self._sweep_failure = ""
         self.reader = RemoteReader(node, store, self._read_lanes)
         self.logs: dict[HostedPartition, RemoteLog] = {}
-        #: By topic.
+        #: The counters for metrics, by topic name.
         self.counts: dict[str, Counter[str]] = {}
         manager.read_remote_part = self._read_remote_part
 
     def start(self) -> None:
-        """Begin the background work. It ends with the node's tasks."""
+        """Start the background tasks. They are cancelled with the node's other tasks."""
         for work in (self._presence.run, self._tick, self._sweep, *[self._work] * WORKERS):
             self._node.spawn(work())
 
     def stop(self) -> None:
-        """Have running uploads and deletions end at their next step."""
+        """Make running uploads and deletions stop at their next step."""
         self._work_lanes.stopped = True
 
     def of(self, hosted: HostedPartition) -> RemoteLog:
@@ -141,7 +152,7 @@ class TieredStorage:
     # -- requests --------------------------------------------------------------------------------
 
     def remote_size(self, hosted: HostedPartition | None) -> int:
-        """A partition's bytes in the store, if this broker leads it; else 0."""
+        """The bytes that a partition has in the store, or 0 unless this broker leads it."""
         remote = None if hosted is None or hosted.error() else self.logs.get(hosted)
         return 0 if remote is None else remote.size
 
@@ -155,8 +166,12 @@ class TieredStorage:
     async def search(
         self, hosted: HostedPartition, timestamp: int, timeout_ms: int, *, largest: bool
     ) -> TimestampOffset | None:
-        """Below the local segments, the first record at `timestamp` or later. With `largest`, the
-        first with the largest timestamp, if that is not earlier. Raises `KafkaError`."""
+        """Search the records below the local segments by timestamp. Raises `KafkaError`.
+
+        Returns the first record whose timestamp is at least `timestamp`, or None. With `largest`,
+        it returns the first record that has the largest timestamp, provided that this is at least
+        `timestamp`.
+        """
         remote, log = self.of(hosted), hosted.log
         if remote.first_missing is not None:
             await self._within(timeout_ms, remote.refresh(self._store, self._read_lanes))
@@ -225,7 +240,8 @@ class TieredStorage:
         elif cause := next(self._causes(now_ms), None):
             waiting = sum(sum(remote.backlog()) for remote in self.logs.values())
             detail = f"{cause}; {waiting / (1 << 20):,.1f} MiB wait for their upload"
-            with suppress(OSError, IndexError):  # the disk hangs too, or there is no sample yet
+            # Omit the forecast if the disk hangs too, or if there is no sample yet.
+            with suppress(OSError, IndexError):
                 async with asyncio.timeout(FORECAST_S):
                     job = partial(self._forecast.describe, now_ms)
                     detail += f"; {await self._node.executor.run(job)}"
@@ -261,7 +277,12 @@ class TieredStorage:
         return remote.abandoned(self.marks.adopted_ms) if judges else []
 
     def _shows_fork(self, remote: RemoteLog) -> bool:
-        """Only committed records are uploaded, and only an unclean election is known to lose those."""
+        """Whether the store has segments that only another history of this cluster can explain.
+
+        Only committed records are uploaded, and only an unclean election can remove those from the
+        log. A segment that the log lacks, and that is not older than the last unclean election,
+        therefore shows a fork (`marks.py`).
+        """
         state = self._node.image.topics.partition(remote.hosted.topic, remote.hosted.index)
         lost = self._abandoned(remote)
         return state is not None and any(each.epoch >= state.unclean_epoch for each in lost)
@@ -311,7 +332,8 @@ class TieredStorage:
             remote.visit_ms = self._node.clock.monotonic_ms() + self._interval_ms
             try:
                 more = not remote.hosted.gone and await self._visit(remote)
-            except Exception as error:  # one partition must not end the work on all others
+            except Exception as error:
+                # A bug in one partition must not stop the work on the others.
                 logger.exception("a bug of ours: tiering of %s failed", remote.name)
                 more, remote.failure = False, repr(error)
             if more:
@@ -320,7 +342,10 @@ class TieredStorage:
                 self._queued.discard(remote)
 
     async def _visit(self, remote: RemoteLog) -> bool:
-        """One step of each kind of work; true if there is more. One that fails stops no other."""
+        """Do one step each of uploading, verifying and deleting. Returns True if more work is left.
+
+        If one of the steps fails, the others still run.
+        """
         more, failure = False, ""
         steps: list[tuple[str, Callable[[RemoteLog], Awaitable[bool]]]] = [
             ("remotecopyerrors", self._copier.copy),
@@ -346,13 +371,18 @@ class TieredStorage:
         return more
 
     async def _prepare(self, remote: RemoteLog) -> None:
-        """Bring the listing up to date, if the visit needs that."""
+        """Prepare a visit: write the leader's marker, and list the folder again if necessary.
+
+        This also records a fork that the listing shows, and deletes the segments of a partition
+        whose tiering was turned off.
+        """
         log, clock = remote.log, self._node.clock
         tiered, follows = log.tiered_start >= 0, bool(remote.hosted.error())
         if not log.access.serves or (follows and not tiered):
             return
         if tiered:
-            with suppress(NotOurs):  # it is still listed and read
+            # A store that is not ours gets no marker, but is still listed and read.
+            with suppress(NotOurs):
                 await self._copier.claim(remote)
         awaits_copy = follows and len(log.bases) > 1 and remote.copied_until < log.bases[1]
         if (
@@ -371,6 +401,7 @@ class TieredStorage:
             await self._cleanup.purge(remote)
 
     async def _offload(self, remote: RemoteLog) -> bool:
+        """Verify a copy that is due, and delete its local segment. Returns True if that freed one."""
         before = remote.log.removable_below
         if await self._copier.verify_due(remote):
             await self._retention.apply(remote)

@@ -1,7 +1,8 @@
 """`Upload`: one attempt to copy a range of a closed segment to the store.
 
-The index, the producer state and the aborted transactions are computed from the batches, whose
-checksums are checked on the way. So damage on the local disk never becomes the only copy.
+The index, the producer state and the aborted transactions are computed from the batches, and each
+batch's checksum is verified as it is read. So data that was damaged on the local disk never becomes
+the only copy.
 """
 
 from __future__ import annotations
@@ -47,12 +48,12 @@ from barnabas.server.tiers.layout import (
 from barnabas.wire import uuids
 
 CHUNK_BYTES: Final = 1 << 20
-"""What clients fetch from a partition by default."""
+"""The size of a chunk, the unit of downloads. Clients fetch this much per partition by default."""
 BLOCK_BYTES: Final = 128 << 10
 
 
 class LocalDamage(LogDamaged):
-    """The upload met damage at `offset` of the local log."""
+    """The upload found damage at `offset` of the local log."""
 
     def __init__(self, offset: int, message: str) -> None:
         super().__init__(message)
@@ -60,14 +61,21 @@ class LocalDamage(LogDamaged):
 
 
 def restore_producers(snapshot: bytes, offset: int) -> ProducerStates:
-    """All producers of a snapshot, however long idle. Raises `CorruptSnapshot`."""
+    """Load all producers of a snapshot, however long they have been idle.
+
+    Raises `CorruptSnapshot`.
+    """
     producers = ProducerStates()
     producers.load(decode_snapshot(snapshot), offset, 0, names.MAX_LONG)
     return producers
 
 
 class Upload:
-    """Made on the event loop, for offsets below the last stable one. Its methods block."""
+    """Uploads one range of offsets, which must be below the last stable offset.
+
+    Create it on the event loop, because the constructor copies the log's state. The methods block,
+    and run on another thread. Call `put_data`, and then either `publish` or `discard`.
+    """
 
     def __init__(self, log: Log, topic_id: bytes, segment: RemoteSegment) -> None:
         self.segment = segment
@@ -86,7 +94,10 @@ class Upload:
         self._description = b""
 
     def put_data(self, store: ObjectStore, progress: Callable[[], None]) -> None:
-        """Write all but the description. Raises `OSError`, `LogDamaged`."""
+        """Write the batches, the index and the producer state, but not yet the description.
+
+        Raises `OSError` and `LogDamaged`.
+        """
         segment, digest = self.segment, ObjectDigest(BLOCK_BYTES)
 
         def content() -> Iterator[bytes]:
@@ -120,19 +131,20 @@ class Upload:
         self.segment = segment._replace(max_timestamp=newest, size=digest.size, complete=True)
 
     def publish(self, store: ObjectStore) -> None:
-        """Write the description, which makes the segment count. Raises `OSError`."""
+        """Write the description, which makes the segment visible to readers. Raises `OSError`."""
         store.put(self.segment.description_key, [self._description])
 
     def discard(self, store: ObjectStore) -> None:
-        """Remove what an attempt has left that was never published, if the store allows."""
+        """Delete the objects of an attempt that was not published. Errors of the store are ignored."""
         with suppress(OSError):
             for key in self.segment.keys:
                 store.delete(key)
 
     def _scan(self, progress: Callable[[], None]) -> Iterator[bytes]:
-        """Yield the segment's chunks.
+        """Yield the segment's chunks, and build its index and producer snapshots along the way.
 
-        It then reads later segments to learn how the transactions that were still open end.
+        If transactions are still open at the segment's end, this reads on into later segments to
+        learn whether they were aborted.
         """
         base, end = self.segment.base, self.segment.end
         batches = self._batches(progress)
@@ -182,7 +194,7 @@ class Upload:
         return encode_snapshot(self._producers.producers.values())
 
     def _batches(self, progress: Callable[[], None]) -> Iterator[tuple[BatchHeader, memoryview]]:
-        """Checked batches, from the nearest producer snapshot to the end of the log."""
+        """Yield verified batches, from the nearest earlier producer snapshot to the end of the log."""
         for at in range(self._load_producers(), len(self._segments)):
             local = self._segments[at]
             closed = at + 1 < len(self._segments)
@@ -205,7 +217,11 @@ class Upload:
             yield header, self._unstored[at : at + header.size]
 
     def _load_producers(self) -> int:
-        """Load the newest snapshot at a segment's base; returns that segment's place."""
+        """Load the nearest producer snapshot at or before the upload's first offset.
+
+        Returns the index of the local segment that begins at that snapshot, or 0 if there is no
+        usable snapshot.
+        """
         for at in range(self._first, -1, -1):
             local = self._segments[at]
             with suppress(CorruptSnapshot):

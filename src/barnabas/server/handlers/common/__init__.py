@@ -1,1 +1,1 @@
-"""Parts of handlers: the dispatch table, parked requests, and checks that several APIs share."""
+"""Code that handlers share: the dispatch table, requests that have to wait, and common checks."""

@@ -1,8 +1,9 @@
-"""Waits until a partition's only replica has committed what it has acknowledged.
+"""Waits until the acknowledged records of a single-replica partition are committed.
 
-acks=1 is answered when a record is written, and the high watermark follows when it is synced. Kafka does
-not sync, so with one replica its end offset always includes an acknowledged record. Programs rely on that:
-they send, and then read or delete up to the end.
+A Produce with acks=1 is acknowledged when its records are written, but the high watermark moves
+only when they are synced. Kafka does not sync, so with one replica its end offset always includes
+every acknowledged record. Programs rely on that: they send records, and then read or delete up to
+the end offset. ListOffsets and DeleteRecords therefore wait for the sync.
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ PATIENCE_MS: Final = 5_000
 
 
 class AcknowledgedEnds:
-    """For one request. All its partitions are added before the first wait, so they share one sync."""
+    """The offsets that one request waits for, by partition.
+
+    Call `add` for all partitions of the request before the first call of `committed`, so that they
+    share one sync.
+    """
 
     def __init__(self, partitions: Partitions, now_ms: int) -> None:
         self._partitions = partitions
@@ -30,13 +35,16 @@ class AcknowledgedEnds:
         self._timed_out = False
 
     def add(self, topic: str, index: int) -> None:
-        """Note how far the partition is written now."""
+        """Remember the partition's current written offset, if the partition has only one replica."""
         hosted = self._partitions.opened(topic, index)
         if hosted is not None and len(hosted.replica.replicas) == 1:
             self._ends[hosted] = hosted.log.written_offset
 
     async def committed(self, hosted: HostedPartition) -> bool:
-        """Wait for the noted offset. False if the disk takes too long, or the partition has gone."""
+        """Wait until the high watermark reaches the offset that `add` remembered.
+
+        Returns False if the sync takes too long, or if this node has stopped serving the partition.
+        """
         end = self._ends.get(hosted, 0)
         if end > hosted.replica.high_watermark and not (self._timed_out or hosted.error()):
             self._reached = asyncio.get_running_loop().create_future()
@@ -45,6 +53,6 @@ class AcknowledgedEnds:
         return end <= hosted.replica.high_watermark
 
     def reached(self, _: HostedPartition, error: ErrorCode, /) -> None:
-        """See `Waiter`."""
+        """End the wait in `committed`. The partition calls this, through the `Waiter` protocol."""
         if self._reached is not None and not self._reached.done():
             self._reached.set_result(error)

@@ -1,4 +1,4 @@
-"""What the three ACL APIs check first."""
+"""The checks that CreateAcls, DescribeAcls and DeleteAcls begin with."""
 
 from __future__ import annotations
 
@@ -16,13 +16,16 @@ if TYPE_CHECKING:
 
 
 def refuse_unknown(*codes: int) -> None:
-    """Raises `ProtocolError` for UNKNOWN (0), with which Kafka cannot parse a request."""
+    """Raise `ProtocolError` if any of these enum codes is UNKNOWN (0).
+
+    Kafka also treats such a request as unparsable.
+    """
     if 0 in codes:
         raise ProtocolError("an ACL has the type, operation or permission UNKNOWN")
 
 
 def check_filter(asked: DescribeAclsRequest | DeleteAclsFilter) -> None:
-    """`refuse_unknown` for a filter."""
+    """Raise `ProtocolError` if a type, the operation or the permission of a filter is UNKNOWN."""
     refuse_unknown(
         asked.resource_type_filter,
         asked.pattern_type_filter,
@@ -32,7 +35,9 @@ def check_filter(asked: DescribeAclsRequest | DeleteAclsFilter) -> None:
 
 
 def check_access(broker: Broker, request: Request, operation: Operation) -> None:
-    """Raises `KafkaError` unless the principal may do this to the cluster, and ACLs are on."""
+    """Raise `KafkaError` unless ACLs are enabled and the principal may do `operation` on the
+    cluster.
+    """
     if not broker.allowed.cluster(request, operation):
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Authorization failed.")
     if not broker.allowed.enabled:
@@ -42,7 +47,11 @@ def check_access(broker: Broker, request: Request, operation: Operation) -> None
 
 
 def filter_of(asked: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """Raises `KafkaError` INVALID_REQUEST for a number that means nothing."""
+    """Convert a request's filter to an `AclFilter`.
+
+    Raises `KafkaError` INVALID_REQUEST if a type, the operation or the permission has an undefined
+    code.
+    """
     found = AclFilter(
         asked.resource_type_filter,
         asked.resource_name_filter,

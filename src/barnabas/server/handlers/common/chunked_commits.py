@@ -1,4 +1,4 @@
-"""What OffsetCommit and TxnOffsetCommit share: finding topics, and committing in chunks."""
+"""Topic lookups and chunked commits, shared by OffsetCommit and TxnOffsetCommit."""
 
 from __future__ import annotations
 
@@ -35,8 +35,11 @@ def find_topic(
     *,
     by_id: bool,
 ) -> tuple[ErrorCode, Container[int]]:
-    """Fill in the topic's name and id. Returns the error for other partitions, and the valid
-    ones."""
+    """Look up and authorise a request's topic, and fill in its name and id.
+
+    Returns an error code and the partitions for which offsets may be committed. The error code
+    applies to all other partitions of the topic.
+    """
     topics = broker.image.topics
     found = topics.by_id.get(topic.topic_id) if by_id else topics.by_name.get(topic.name)
     if by_id and found is None:
@@ -56,7 +59,11 @@ async def commit_in_parts(
     decide: Callable[[M, FutureHandle, GroupShard, Now], Effects],
     refuse: Callable[[M, ErrorCode], Any],
 ) -> list[Any]:
-    """The answers to the parts, in their order; `refuse` makes that of one which failed."""
+    """Commit a large request in chunks, and return the response to each chunk, in order.
+
+    `decide` runs on the group's shard for each chunk. `refuse` builds the response for a chunk that
+    failed.
+    """
     parts, tickets = list[M](), list[FutureHandle]()
     runtime = broker.coordinators.groups.runtime
     async for part in broker.slices.each(partition_chunks(message), at_once=1):

@@ -40,7 +40,7 @@ def unknown_type(resource_type: int) -> KafkaError:
 def refusal(
     broker: Broker, request: Request, operation: Operation, resource_type: int, name: str
 ) -> KafkaError | None:
-    """Why the principal may not do `operation` on a resource's configs; None when it may."""
+    """Return the error if the principal may not do `operation` on a resource's configs, or None."""
     if resource_type == TOPIC:
         allowed = broker.allowed.topic(request, operation, name)
         code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -54,7 +54,7 @@ def refusal(
 
 
 class Resource(Protocol):
-    """What both kinds of alterations name."""
+    """A resource of an AlterConfigs or an IncrementalAlterConfigs request."""
 
     resource_type: int
     resource_name: str
@@ -72,10 +72,13 @@ async def for_controller(
     change_levels: Callable[[R], None] | None,
     make: Callable[[int, str | None, int, str], Answer],
 ) -> tuple[list[R], list[Answer | None]]:
-    """Split a request: the resources for the controller, and a list with this node's answer for
-    each resource, or None where the controller decides.
+    """Check each resource locally, and pick out the resources that the controller must decide on.
 
-    Logger levels are local to this node. `change_levels` applies them, if the API supports that.
+    Returns those resources, and a list with one entry for each resource of the request. An entry is
+    this node's result, built by `make`, or None if the controller decides.
+
+    Logger levels are local to this node. `change_levels` applies them, and is None for an API that
+    cannot change them.
     """
     left: list[R] = []
     settled: list[Answer | None] = []
@@ -101,7 +104,11 @@ async def for_controller(
 
 
 def _for_controller(request: Request) -> bool:
-    """On ZooKeeper, forwarded requests arrive on a broker's listener."""
+    """Whether the request was sent to this node as a controller.
+
+    The listener alone does not show this: on ZooKeeper, forwarded requests arrive on a broker
+    listener.
+    """
     return request.connection.on_controller or request.origin is not None
 
 
@@ -127,7 +134,7 @@ def _check(broker: Broker, request: Request, resource: Resource, *, incremental:
 
 
 def _cordons_absent(broker: Broker, resource: Resource) -> bool:
-    """Whether the request only cordons, or uncordons, the whole of a broker that is down."""
+    """Whether the change only cordons or uncordons all log directories of a broker that is down."""
     brokers = broker.image.cluster.brokers.values()
     return (
         isinstance(resource, IncrementalResource)
@@ -152,7 +159,10 @@ def check_node_id(broker: Broker, name: str) -> None:
 async def in_order(
     broker: Broker, settled: Sequence[Answer | None], answers: Iterable[Answer]
 ) -> list[Answer]:
-    """Answers in the order of the request: those that this node `settled`, `answers` for the others."""
+    """Merge the local and the controller's results, in the order of the request.
+
+    Each None in `settled` is replaced by the next item of `answers`.
+    """
     rest = iter(answers)
     return await broker.slices.map(lambda answer: next(rest) if answer is None else answer, settled)
 
@@ -163,7 +173,11 @@ async def _forward(
     message: Any,
     change: Callable[[Sequence[Any], MetadataImage], Decision[Any]],
 ) -> list[Any] | None:
-    """As `forwarding.forward`, after the checks of broker configs that only this node can make."""
+    """Forward the resources to the active controller, and return their results in order.
+
+    Broker configs are validated here first, because only this node can make some of those checks.
+    Returns None if this node has become the active controller meanwhile.
+    """
     resources, found = message.resources, {}
     async for each in broker.slices.each(resources):
         if each.resource_type == BROKER:
@@ -180,7 +194,9 @@ async def _forward(
     try:
         return [found[r.resource_type, r.resource_name] for r in resources]
     except KeyError:
-        raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, "The controller left it out.") from None
+        raise KafkaError(
+            ErrorCode.UNKNOWN_SERVER_ERROR, "The controller's response lacks a requested resource."
+        ) from None
 
 
 async def decide(
@@ -191,7 +207,7 @@ async def decide(
     count: Callable[[Sequence[R], MetadataImage], int],
     make: Callable[[int, str | None, int, str], Answer],
 ) -> list[Answer]:
-    """The controller's answers to the resources of `message`, in their order."""
+    """Have the active controller decide on the resources of `message`. Returns results in order."""
     resources: Sequence[R] = message.resources
     if not resources:
         return []

@@ -1,8 +1,15 @@
-"""From (API key, version) to the handler, and from the handler's answer to bytes.
+"""Routes a request to its handler by API key and version, and encodes the handler's response.
 
-Two kinds of handlers: *raw* ones (Produce, Fetch) read the frame themselves; the others get a decoded
-message and return a message, a coroutine that will, or nothing when the request is answered through
-a handle (`coordinators/response_handles.py`).
+There are two kinds of handlers. *Raw* handlers (Produce and Fetch) parse the frame themselves. All
+others get a decoded message, and return one of these:
+
+- the response;
+- a coroutine that returns the response;
+- None, if the response is sent through a handle (`coordinators/response_handles.py`).
+
+An *entry* (`ApiRoute`) is one row of a listener's dispatch table. At its first request it imports
+the handler. Depending on the API, it also wraps the handler to forward requests to the controller,
+to take a fast path, to defer requests, or to use the response limiter.
 """
 
 from __future__ import annotations
@@ -47,7 +54,7 @@ M = TypeVar("M", bound=Message)
 def build_table(
     broker: Broker, *, controller: bool, inter_broker: bool = False
 ) -> dict[tuple[int, int], ApiRoute]:
-    """All versions of all APIs that a listener serves.
+    """Build a listener's dispatch table, with an entry for each API key and version that it serves.
 
     On ZooKeeper there is no controller listener: brokers reach the controller on the `inter_broker`
     listener, as in Kafka 3.9.
@@ -96,8 +103,11 @@ def _load(name: str) -> Callable[..., Any]:
 
 
 def _forwarding(handler: MessageHandler) -> MessageHandler:
-    """A handler that runs here on the active controller or a controller listener; otherwise the
-    request goes to the active controller."""
+    """Wrap a handler so that its requests are forwarded to the active controller.
+
+    The handler runs locally if this node is the active controller, or if the request arrived on a
+    controller listener.
+    """
 
     def handle(
         broker: Broker, request: Request, message: Any
@@ -131,7 +141,7 @@ def _message_entry(
             reading = request.decode_in_slices(api.request)
             try:
                 next(reading)
-            except StopIteration as whole:  # large, and few elements
+            except StopIteration as whole:  # a large frame with few elements
                 message = whole.value
             else:
                 longest = Longest(broker.loop_cpu_ns)
@@ -183,7 +193,7 @@ def _repeated_entry(
 def _deferred_entry(
     broker: Broker, normal_path: Callable[[Request], Payload | None]
 ) -> Callable[[Request], Payload | None]:
-    """An entry for requests of which very many come at once: a few begin in each turn of the loop."""
+    """An entry for requests that arrive in bursts. Each event loop iteration starts only a few."""
 
     def handle(request: Request) -> Payload | None:
         if request.size > LARGE_BYTES:
@@ -194,7 +204,7 @@ def _deferred_entry(
 
     def begin(request: Request, view: memoryview) -> None:
         request.began_ns = request.left_ns = broker.clock.monotonic_ns()
-        request.view = view  # it has forgotten its frame while it waited
+        request.view = view  # the request released its frame while it waited
         try:
             payload = normal_path(request)
             request.forget_frame()
@@ -214,7 +224,10 @@ def _deferred_entry(
 async def read_large(
     broker: Broker, request: Request, reading: Generator[None, None, M]
 ) -> M | None:
-    """Decode a large request after its CPU throttle. None if it is malformed and was closed."""
+    """Wait out the connection's CPU throttle, then decode a large request in time slices.
+
+    If the request is malformed, this closes the connection and returns None.
+    """
     size = request.size
     memory = request.connection.memory
     memory.hold(size)
@@ -262,7 +275,10 @@ async def _answer_later(
 
 
 def unsupported_api_versions(broker: Broker) -> ApiRoute:
-    """An unknown ApiVersions version is answered in version 0, with the range we know (KIP-511)."""
+    """The entry for an ApiVersions request of an unknown version.
+
+    It responds in version 0, with the range of versions that this node supports (KIP-511).
+    """
     from barnabas.wire.messages.api_versions_response import ApiVersion, ApiVersionsResponse
 
     api = API[API_VERSIONS]

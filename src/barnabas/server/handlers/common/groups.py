@@ -1,4 +1,4 @@
-"""What the handlers of the group APIs share."""
+"""Helpers shared by the handlers of the group APIs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 def context_of(broker: Broker, request: Request) -> RequestContext:
-    """The client behind a request; Kafka shows its host with a slash before it."""
+    """Describe a request's client for the group coordinator.
+
+    The host has a leading slash, because that is how Kafka shows it.
+    """
     connection = request.connection
     return RequestContext(
         request.client_id,

@@ -1,8 +1,9 @@
-"""Runs a handler under the response limiter.
+"""Runs a handler under the response limiter, which lets one large response be built at a time.
 
-A read-only handler (`Api.read_only`) needs no code for this. It runs at once, and the elements that
-it iterates over are counted. Past a small allowance it needs the limiter. If that is busy, the
-handler is aborted, the request waits as bytes, and the handler runs again.
+A read-only handler (`Api.read_only`) needs no code for this. It starts immediately, and the
+elements that it iterates over are counted. Beyond a small allowance, the request must hold the
+limiter (`requests/response_limiter.py`). If the limiter is busy, the handler is aborted and the
+request waits in its undecoded form. The handler runs again from the start when the limiter is free.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ from barnabas.wire.message import Message
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
 
-#: What a handler may iterate over, and a response may hold, without the limiter.
+#: Without the limiter, a handler may iterate over this many elements, and its response may have
+#: this many bytes.
 SMALL_ELEMENTS: Final = 512
 SMALL_BYTES: Final = 32 * 1024
 
@@ -36,14 +38,17 @@ MessageHandler = Callable[
 
 
 class _MustWait(Exception):
-    """The answer is large, and the limiter is not free."""
+    """Aborts a handler whose response is large while the limiter is busy."""
 
 
 def gated_entry(
     broker: Broker, handler: MessageHandler, plain: Callable[[Request], Payload | None]
 ) -> Callable[[Request], Payload | None]:
-    """An entry whose large responses go through the limiter. A request that must not run twice
-    takes the `plain` path, unless its frame is large: then it waits before it is decoded."""
+    """Wrap a dispatch entry so that its large responses go through the limiter.
+
+    A request that is not read-only must not run twice, so it takes the `plain` path. If its frame
+    is large, it instead waits for the limiter before it is decoded.
+    """
 
     def handle(request: Request) -> Payload | None:
         if request.size <= LARGE_BYTES and not API[request.api_key].read_only:
@@ -56,11 +61,13 @@ def gated_entry(
 
 
 class _LimitedRequest:
+    """One request on its way through the limiter: a first try, and a second run if it must wait."""
+
     def __init__(self, broker: Broker, request: Request, handler: MessageHandler) -> None:
         self._broker = broker
         self._request = request
         self._handler = handler
-        self._view = request.view  # a request that waits forgets its frame
+        self._view = request.view  # kept, because a waiting request releases its frame
         self._api = API[request.api_key]
         self._flexible = request.api_version >= self._api.flexible
         self._limiter = broker.response_limiter(request)
@@ -78,9 +85,10 @@ class _LimitedRequest:
             self._limiter.end(request)
 
     async def _try_now(self) -> bool:
-        """Whether it is dealt with."""
+        """Run the handler without waiting for the limiter. Returns False if it had to be aborted."""
         broker, request = self._broker, self._request
-        if self._limiter.busy:  # many may be trying: a few in each turn of the loop
+        # Many requests may be trying, so start only a few in each event loop iteration.
+        if self._limiter.busy:
             turn = asyncio.Event()
             broker.scheduler.defer(turn.set)
             await turn.wait()
@@ -99,6 +107,7 @@ class _LimitedRequest:
         return False
 
     async def _in_turn(self) -> None:
+        """Wait for the limiter, then run the handler and send its response."""
         broker, request = self._broker, self._request
         large = request.size > LARGE_BYTES
         connection = request.connection
@@ -123,7 +132,8 @@ class _LimitedRequest:
             message = await broker.slices.run(request.decode_in_slices(self._api.request))
             request.forget_frame()
             self._view = request.view
-        elif request.size > SMALL_ELEMENTS:  # an element may have a single byte
+        elif request.size > SMALL_ELEMENTS:
+            # At one byte per element, the frame could exceed the allowance, so decode it in slices.
             message = await paced(request.decode_in_slices(self._api.request), broker.slices.run)
         else:
             message = request.decode(self._api.request)

@@ -1,8 +1,8 @@
-"""Levels of the process' loggers, described and altered as BROKER_LOGGER configs (KIP-412).
+"""Reads and changes the levels of the process's loggers, as BROKER_LOGGER configs (KIP-412).
 
-Levels have Kafka's names. They hold at once, for every node of the process, and until it ends. The
-loggers are those of Barnabas that exist, and `root`, from which a logger without a level of its own
-takes it.
+Levels have Kafka's names. A change takes effect immediately, applies to every node in the process,
+and lasts until the process ends. Clients see the existing Barnabas loggers and `root`. A logger
+that has no level set inherits the level of `root`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LEVELS: Final = {
     "ERROR": logging.ERROR,
     "FATAL": logging.CRITICAL,
 }
-"""Kafka's name of a level to Python's number, ascending."""
+"""Python's number for each of Kafka's level names, in ascending order."""
 
 
 def levels() -> dict[str, str]:
@@ -44,11 +44,11 @@ def _name(logger: logging.Logger) -> str:
 
 
 def check(changes: Sequence[AlterableConfig]) -> None:
-    """Check all changes of one request.
+    """Validate all changes of one request, without applying any.
 
     Raises:
-        KafkaError: INVALID_CONFIG for an unknown logger or level, INVALID_REQUEST for anything
-            but SET and DELETE, and for a root without level.
+        KafkaError: INVALID_CONFIG for an unknown logger or level. INVALID_REQUEST for an operation
+            other than SET and DELETE, or for deleting the level of `root`.
     """
     known = levels()
     for change in changes:
@@ -70,7 +70,7 @@ def check(changes: Sequence[AlterableConfig]) -> None:
 
 
 def apply(changes: Sequence[AlterableConfig]) -> None:
-    """Carry out changes that `check` has passed."""
+    """Apply changes that have passed `check`."""
     for change in changes:
         logger = logging.getLogger(None if change.name == ROOT else change.name)
         if change.config_operation == Operation.SET:

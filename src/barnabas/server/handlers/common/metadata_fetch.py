@@ -1,4 +1,7 @@
-"""Fetch on a controller listener: voters and observers replicate the metadata log (KIP-595, KIP-1166)."""
+"""Fetch on a controller listener, by which voters and observers replicate the metadata log.
+
+See KIP-595 and KIP-1166.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ ENDPOINTS_FROM: Final = 17
 async def fetch_metadata(
     broker: Broker, request: Request, message: FetchRequest, replica_id: int
 ) -> None:
-    """Answer the one partition there is, parked while there is nothing new."""
+    """Respond to a Fetch of the metadata partition. The request waits while there is nothing new."""
     try:
         response = await _answer(broker, request, message, replica_id)
     except KafkaError as error:
@@ -43,7 +46,7 @@ async def fetch_metadata(
 
 
 def _refused(version: int, message: FetchRequest, code: ErrorCode) -> FetchResponse:
-    """The error for the whole, where versions without ids repeat it for each partition."""
+    """Build an error response. Versions without topic ids repeat the error for each partition."""
     response = FetchResponse(error_code=code if version >= WHOLE_FROM else ErrorCode.NONE)
     if version < IDS_FROM:
         response.responses = [
@@ -105,13 +108,13 @@ async def _ask(
 
 
 class _Wait:
-    """A fetch that waits (`request.Parked`)."""
+    """A fetch that waits for the metadata log to change. It implements `request.Parked`."""
 
     def __init__(self) -> None:
         self._news: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def hurry(self) -> None:
-        """Wait no longer."""
+        """End the wait early."""
         if not self._news.done():
             self._news.set_result(None)
 
@@ -125,7 +128,7 @@ class _Wait:
         answer: FetchAnswer,
         max_wait_ms: int,
     ) -> None:
-        """Until the metadata log has news, time is over or the client is gone."""
+        """Wait until the metadata log changes, `max_wait_ms` passes, or the client disconnects."""
         wake = self.hurry
         request.connection.parked = self
         reads.watch(answer, wake)

@@ -1,4 +1,8 @@
-"""The response to a Produce that has errors, or that only the generated codec could read."""
+"""Builds the Produce responses that the compiled data path does not.
+
+These are responses with errors, and responses to unusual requests that only the generated codec
+could decode.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,11 @@ TOO_LARGE: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE
 
 
 def respond_in_full(produce: DelayedProduce) -> Payload | None:
-    """The response; None when it is so long that it is made, and sent, in slices."""
+    """Build and return the encoded response.
+
+    For a request with many batches this returns None, and a task builds and sends the response in
+    time slices.
+    """
     request, response = produce.request, _Response(produce)
     if len(produce.batches) > SLICE:
         produce.broker.spawn(_respond_in_slices(produce, response), request)
@@ -43,7 +51,11 @@ def respond_in_full(produce: DelayedProduce) -> Payload | None:
 
 
 async def respond_after_throttle(produce: DelayedProduce) -> None:
-    """Charge the connection for reading an oversized request, so that repeats cannot stall others."""
+    """Respond to an oversized request after a delay that grows with its size.
+
+    The connection is charged for the time spent reading the request, so that a client that repeats
+    it cannot stall other clients.
+    """
     throttle, request = produce.broker.cpu_throttle, produce.request
     throttle.charge(request.connection, (request.size >> 10) * REFUSED_KIB_NS)
     for batch in produce.batches:
@@ -67,7 +79,7 @@ def _places(produce: DelayedProduce) -> Iterator[tuple[str | bytes, ProducedBatc
 
 
 class _Response:
-    """Gathers the answers by the name or id of their topic."""
+    """Collects the results of the partitions, grouped by topic name or topic id."""
 
     def __init__(self, produce: DelayedProduce) -> None:
         self._produce = produce
@@ -75,7 +87,7 @@ class _Response:
         self._leaders: set[int] = set()
 
     def add(self, key: str | bytes, batch: ProducedBatch) -> None:
-        """Answer for one partition."""
+        """Add the result for one partition. `key` is the name or id of its topic."""
         produce, appended = self._produce, batch.refusal
         if produce.late and batch.hosted in produce.late:
             appended = Appended(produce.late[batch.hosted])
@@ -105,7 +117,7 @@ class _Response:
                 self._leaders.add(partition.leader)
 
     def message(self) -> ProduceResponse:
-        """All that was added."""
+        """Build the response from the results that were added."""
         produce, leaders = self._produce, self._leaders
         nodes = produce.broker.nodes(produce.request.connection) if leaders else ()
         return ProduceResponse(

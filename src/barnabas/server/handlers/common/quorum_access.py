@@ -1,4 +1,4 @@
-"""What the handlers of the quorum's APIs share."""
+"""Access to the KRaft quorum, shared by the handlers of the Raft APIs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 
 def quorum_of(broker: Broker, request: Request, operation: Operation) -> MetadataLog:
-    """The node's KRaft store, if the sender may do `operation` on the cluster. Raises KafkaError."""
+    """Return the node's KRaft metadata log.
+
+    Raises `KafkaError` if the sender may not do `operation` on the cluster, or if the cluster has
+    no KRaft quorum.
+    """
     if not broker.allowed.cluster(request, operation):
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.")
     if not isinstance(broker.metadata, MetadataLog):
@@ -31,7 +35,10 @@ async def ask_quorum(
     make_event: Callable[[int], Event],
     refusal: Callable[[int], Message],
 ) -> Message:
-    """Let the quorum answer another voter; `refusal` makes the answer that is only an error code."""
+    """Pass another voter's request to the Raft state machine, and return its response.
+
+    If the request is refused, `refusal` builds the response from the error code.
+    """
     try:
         return await quorum_of(broker, request, Operation.CLUSTER_ACTION).reads.answer(make_event)
     except KafkaError as error:

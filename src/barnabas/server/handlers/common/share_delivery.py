@@ -1,4 +1,4 @@
-"""What ShareFetch and ShareAcknowledge have in common: checks, acknowledgements, leader hints."""
+"""Checks, acknowledgements and leader hints, shared by ShareFetch and ShareAcknowledge."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from barnabas.wire.messages.share_fetch_request import ShareFetchRequest
 
 NO_LEADER: Final = (-1, -1)
-"""The leader hint that sends a client nowhere. The schema's default of 0 would name broker 0."""
+"""The leader hint that names no leader. The schema's default of 0 would name broker 0."""
 SAVE_TIMEOUT_MS: Final = 15_000
 """How long an acknowledgement waits for the share coordinator: half a client's request timeout."""
 
@@ -45,7 +45,10 @@ class Outcome(NamedTuple):
 def identify(
     broker: Broker, request: Request, message: ShareFetchRequest | ShareAcknowledgeRequest
 ) -> tuple[str, str]:
-    """The group id and the member id, if the client may use them. Raises `KafkaError`."""
+    """Validate and authorise the request's group id and member id, and return them.
+
+    Raises `KafkaError`.
+    """
     group_id, member_id = message.group_id, message.member_id
     check_group(broker, request, Operation.READ, group_id or "")
     if not group_id or not member_id or len(member_id) > ID_BYTES:
@@ -55,7 +58,10 @@ def identify(
 
 
 def readable_topic(broker: Broker, request: Request, name: TopicIdPartition) -> str:
-    """The topic's name, if the partition exists and may be read. Raises `KafkaError`."""
+    """Return the name of a partition's topic.
+
+    Raises `KafkaError` if the partition does not exist, or if the client may not read it.
+    """
     topic = broker.image.topics.by_id.get(name[0])
     if topic is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
@@ -107,7 +113,11 @@ async def acknowledge(
 
 
 def _refined(plain: Acknowledgement, tags: bytes) -> Acknowledgement:
-    """An acknowledgement with what a worker has added to it."""
+    """Refine a standard acknowledgement with the tagged fields that a queue worker has added.
+
+    The tags (`wire/share_tags.py`) can select one of Barnabas's extra verdicts, and carry a delay
+    and an error text.
+    """
     verdict, delay_ms = plain.verdict, 0
     if verdict == RENEW and find_tag(tags, share_tags.SUSPECT) is not None:
         verdict = ALONE
@@ -132,7 +142,7 @@ def _not_loaded(broker: Broker, topic: str, index: int) -> KafkaError:
 def leader_hints(
     broker: Broker, errors: Iterable[tuple[TopicIdPartition, int]]
 ) -> dict[TopicIdPartition, tuple[int, int]]:
-    """The leader and its epoch for each partition whose error sends the client elsewhere."""
+    """The current leader and its epoch for each partition that got NOT_LEADER_OR_FOLLOWER."""
     hints = {}
     for name, error in errors:
         if error == ErrorCode.NOT_LEADER_OR_FOLLOWER:

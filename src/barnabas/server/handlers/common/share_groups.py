@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def check_group(broker: Broker, request: Request, operation: Operation, group_id: str) -> None:
-    """Raise `KafkaError` unless share groups are on and the client may do this to the group."""
+    """Raise `KafkaError` unless share groups are on and the client may do `operation` on the group."""
     if broker.image.features.level(SHARE_VERSION) < 1:
         text = f"Share groups are off; turn them on by upgrading the feature {SHARE_VERSION}."
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, text)
@@ -25,7 +25,7 @@ def check_group(broker: Broker, request: Request, operation: Operation, group_id
 def check_named_group(
     broker: Broker, request: Request, operation: Operation, group_id: str
 ) -> None:
-    """As `check_group`, and INVALID_GROUP_ID for an empty id."""
+    """Like `check_group`, but also raise INVALID_GROUP_ID for an empty group id."""
     check_group(broker, request, operation, group_id)
     if not group_id:
         raise KafkaError(ErrorCode.INVALID_GROUP_ID)

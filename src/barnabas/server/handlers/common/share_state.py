@@ -19,7 +19,11 @@ if TYPE_CHECKING:
 
 
 async def serve(api: StateApi[R], broker: Broker, request: Request, message: Any) -> Message:
-    """Start all partitions before waiting for any, so that they share a sync."""
+    """Handle one request of the share state API `api`.
+
+    All partitions are submitted to the coordinator before any is awaited, so that they share a
+    sync.
+    """
     allowed = broker.allowed.cluster(request, Operation.CLUSTER_ACTION)
     if allowed and not (message.group_id and all(t.partitions for t in message.topics)):
         return cast("Message", api.response([]))

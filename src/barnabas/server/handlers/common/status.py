@@ -1,4 +1,4 @@
-"""A broker's troubles, for `barnabas doctor`. It is reported also while a disk hangs."""
+"""Collects a broker's current problems for `barnabas doctor`. It works even while a disk hangs."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from barnabas.server.log.names import STRAY_DIR
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
 
-#: Conditions of one source that are reported.
+#: The most conditions that are reported from each of the sources in `status_of`.
 MAX_CONDITIONS: Final = 1_000
 LISTING_S: Final = 1.0
 
 
 async def status_of(broker: Broker) -> NodeStatus:
-    """The status as of now."""
+    """Collect the broker's current status."""
     sources = (
         broker.connector.failures.conditions(),
         _metadata(broker),
@@ -77,14 +77,17 @@ def _disks(broker: Broker) -> Iterator[Condition]:
 
 
 async def _strays(broker: Broker) -> list[Condition]:
-    """Read from the disk, because the operator may delete them at any time."""
+    """Find the partition folders that were set aside as strays.
+
+    They are listed from the disk each time, because the operator may delete them at any time.
+    """
     if broker.replication.handover.stalled_ms:
         return []
     homes = [home for home in broker.log_directories if home.offline is None]
     try:
         async with asyncio.timeout(LISTING_S):
             listed = await broker.executor.run(lambda: [h.disk.list_dir(h.path) for h in homes])
-    except OSError:  # TimeoutError is one
+    except OSError:  # includes TimeoutError
         return []
     return [
         Condition(Trouble.STRAY, name.rpartition(".")[0], f"{home.path}/{name}")

@@ -1,5 +1,9 @@
-"""What a `DelayedFetch` does when its records are not in a log's tail: open the partition, read its
-files, wait for the disk, or ask the object store."""
+"""The slow paths of a `DelayedFetch`, for records that are not in a log's in-memory tail.
+
+The fetch may have to open the partition, read segment files, wait for the disk, or download from
+the object store. A `Look` collects the results of one pass over the fetch's partitions
+(`datapath/handlers/delayed_fetch.py`).
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,8 @@ async def open_partitions(
         if payload is not None:
             fetch.request.respond(payload)
         else:
-            fetch.request.connection.update_reading()  # it may have to hurry by now
+            # If the connection has paused reading meanwhile, this ends the fetch's wait early.
+            fetch.request.connection.update_reading()
 
 
 def read_stored(
@@ -42,10 +47,11 @@ def read_stored(
     most: int,
     first: bool,
 ) -> FetchResult:
-    """Add up to `most` bytes of records below `upper` to `result`, or return an error in its place.
+    """Add up to `most` bytes of records below offset `upper` to `result`, and return `result`.
 
-    The `first` records of a response have at least one whole batch. What has to be read on the
-    executor is noted in `look`.
+    If the read fails, this returns a new result with the error. `first` means that the response has
+    no records yet, so at least one complete batch is read whatever its size. A read that has to
+    wait for the disk is added to `look.cold`, and runs on the executor later.
     """
     partition = result.partition
     try:
@@ -81,7 +87,10 @@ def read_stored(
 def _read_remote(
     fetch: DelayedFetch, look: Look, hosted: HostedPartition, offsets: range, most: int, first: bool
 ) -> ReadResult | ColdRead:
-    """Records from below the local segments. They are empty until the store has sent them."""
+    """Read records below the local log start from tiered storage.
+
+    The result is empty until the download from the object store has finished.
+    """
     tiers = fetch.broker.tiers
     if tiers is None:
         raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR)
@@ -106,7 +115,7 @@ async def read_cold(fetch: DelayedFetch, look: Look) -> None:
     for at, cold in look.cold.items():
         capacity = fetch.response_bytes - look.taken
         if capacity <= 0 and look.taken:
-            break  # the rest of them comes with the next answer
+            break  # the next fetch gets the remaining partitions
         result = look.results[at]
         hosted = result.partition.hosted
         assert hosted is not None
@@ -132,7 +141,8 @@ async def read_cold(fetch: DelayedFetch, look: Look) -> None:
 def _storage_failed(
     fetch: DelayedFetch, partition: FetchPartition, hosted: HostedPartition, failure: Exception
 ) -> FetchResult:
-    if not (isinstance(failure, LogDamaged) and hosted.log.damage):  # else it is logged already
+    # Damage that is recorded in `log.damage` has been logged already.
+    if not (isinstance(failure, LogDamaged) and hosted.log.damage):
         fetch.broker.storage_failed(hosted, failure)
     if isinstance(failure, LogDamaged) or (isinstance(failure, OSError) and not lacking(failure)):
         fetch.broker.replication.healer.suspect(hosted.log, partition.offset)
@@ -142,5 +152,7 @@ def _storage_failed(
 
 
 def storage_error(version: int) -> ErrorCode:
-    """Clients of Fetch v5 and older do not know KAFKA_STORAGE_ERROR."""
+    """The error for a storage failure. Clients of Fetch v5 and older do not know
+    KAFKA_STORAGE_ERROR.
+    """
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if version <= 5 else ErrorCode.KAFKA_STORAGE_ERROR

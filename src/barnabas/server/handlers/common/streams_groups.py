@@ -1,4 +1,4 @@
-"""What the handlers of streams groups share."""
+"""Helpers shared by the handlers of the streams group APIs."""
 
 from __future__ import annotations
 

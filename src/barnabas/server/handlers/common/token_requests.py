@@ -1,7 +1,7 @@
-"""What the handlers of delegation tokens share.
+"""Helpers shared by the handlers of the delegation token APIs.
 
-Only the node that a client is connected to knows how the client logged in, so these handlers check
-that themselves before they forward a request.
+Only the node that a client is connected to knows how the client logged in. These handlers therefore
+check the login themselves, before they forward a request to the controller.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def token_settings(config: BrokerConfig) -> TokenSettings:
 
 
 def check_login(request: Request) -> None:
-    """Raises `KafkaError` unless the client logged in, and not with a token."""
+    """Raise `KafkaError` if the client has not logged in, or has logged in with a delegation token."""
     principal, session = request.principal, request.connection.session
     logged_in = request.origin is not None or (
         session is not None and (bool(session.mechanisms) or principal != ANONYMOUS)
@@ -40,7 +40,10 @@ def check_login(request: Request) -> None:
 
 
 async def forwarded(broker: Broker, request: Request, message: Message) -> Message | None:
-    """The active controller's response; None if this node is to decide. Raises `KafkaError`."""
+    """Forward a request to the active controller, and return its response.
+
+    Returns None if this node must handle the request itself. Raises `KafkaError`.
+    """
     if broker.metadata.active or request.origin is not None or request.connection.on_controller:
         return None
     response: Message | None = await forward(broker.context, broker.controller, request, message)

@@ -1,6 +1,7 @@
 """Verifies with the coordinator that a producer's transaction is open (KIP-890).
 
-With transaction version 1 the partition must already be part of it. Version 2 adds the partition.
+With transaction version 1, the partition must already be part of the transaction. With version 2,
+the verification also adds the partition to the transaction.
 """
 
 from __future__ import annotations
@@ -26,20 +27,22 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
     from barnabas.wire.partitions import TopicPartition
 
-#: Produce from which a client knows TRANSACTION_ABORTABLE.
+#: The first Produce version whose clients know TRANSACTION_ABORTABLE.
 ABORTABLE_FROM: Final = 11
 
-#: transaction.version that the requests of brokers speak for.
+#: The transaction.version that an AddPartitionsToTxn request from a broker implies.
 _BROKERS_VERSION: Final = 2
 
-#: The coordinator can't be asked now: old clients retry on NOT_ENOUGH_REPLICAS.
+#: Errors that mean that the coordinator is temporarily unavailable. The client gets
+#: NOT_ENOUGH_REPLICAS instead, because old clients retry on that error.
 _NOT_NOW: Final = (
     ErrorCode.NETWORK_EXCEPTION,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
     ErrorCode.NOT_COORDINATOR,
 )
-#: Answers of another broker that mean "not now": it is out of reach, or its metadata is behind.
+#: Errors from a remote coordinator that are treated as COORDINATOR_NOT_AVAILABLE. They mean that
+#: its broker is unreachable, or that its metadata is behind.
 _RETRIED: Final = dict.fromkeys(
     (
         ErrorCode.NETWORK_EXCEPTION,
@@ -66,9 +69,10 @@ async def ask_coordinator(
     add: bool,
     abortable: bool,
 ) -> dict[TopicPartition, ErrorCode]:
-    """Add partitions to the producer's transaction, or look whether they are in it.
+    """Add partitions to the producer's transaction if `add`, or else verify that they are in it.
 
-    The errors are those that a client gets; `abortable`: it knows TRANSACTION_ABORTABLE.
+    Returns the error that the client should get for each partition. `abortable` says whether the
+    client knows TRANSACTION_ABORTABLE.
     """
     topics: dict[str, list[int]] = {}
     for topic, partition in places:
@@ -112,11 +116,13 @@ async def _ask(
 
 
 def is_forged(broker: Broker, error: ErrorCode) -> bool:
-    """Whether the answer about a producer means that it was never given its id. Nothing may be
-    remembered of it, or made-up ids fill the memory.
+    """Whether the coordinator's error means that the producer id was never issued.
 
-    Other producers' state must be kept: one refused by a busy coordinator retries, and a later
-    batch must not overtake the retry (`Verification.lowest_sequence`).
+    The caller must then drop its verification state for that id, or made-up ids would fill the
+    memory.
+
+    After any other error the state must be kept. A producer that a busy coordinator has refused
+    will retry, and a later batch must not overtake the retry (`Verification.lowest_sequence`).
     """
     if error in (ErrorCode.INVALID_PRODUCER_ID_MAPPING, ErrorCode.INVALID_REQUEST):
         return True
@@ -132,11 +138,12 @@ def _client_error(error: ErrorCode, abortable: bool) -> ErrorCode:
 
 
 async def verify_transaction(broker: Broker, produce: DelayedProduce) -> None:
-    """Ask the coordinator about the partitions at which the request's transaction is not open yet, if
-    it has one. What may not be written to is refused.
+    """Verify a Produce's transaction for the partitions on which it is not open yet.
 
-    While the previous transaction is ending, a producer that adds partitions by writing is held
-    briefly, which saves it a retry.
+    Batches that fail the verification are refused. A request without a transaction is left alone.
+
+    With transaction version 2, the request waits briefly if the producer's previous transaction is
+    still ending. That saves the producer a retry.
     """
     config, clock, version = broker.config, broker.clock, produce.request.api_version
     patience_ms = min(
